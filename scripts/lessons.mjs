@@ -8,9 +8,9 @@ import { setupOrExit } from './setup.mjs';
 const file = 'packages/console/src/scenarios/lessons.json';
 
 await setupOrExit();
-const { LESSONS, tellLesson } = await import('../packages/sim/dist/lessons/index.js');
+const { LESSONS, narrateLesson } = await import('../packages/sim/dist/lessons/index.js');
 const told = [];
-for (const lesson of LESSONS) told.push(await tellLesson(lesson));
+for (const lesson of LESSONS) told.push(await narrateLesson(lesson));
 fs.writeFileSync(path.join(root, file), JSON.stringify(told));
 const { exitCode } = await run(path.join(root, 'node_modules/.bin/biome'), ['format', '--write', file]);
 process.exitCode = exitCode;

@@ -9,7 +9,7 @@ import { KvdError, op } from '@kvd/client';
 import { LEVEL, VALUE_BYTES_MAX } from '@kvd/protocol';
 import fc from 'fast-check';
 import t from 'tap';
-import { askAt } from '../../packages/console/src/api/call.js';
+import { switchEndpoint } from '../../packages/console/src/api/call.js';
 import { readCoordination } from '../../packages/console/src/coordination/coordination.js';
 import { editable } from '../../packages/console/src/data/json-text.js';
 import { reservedEntry } from '../../packages/store/test/totality/odd-values.js';
@@ -170,7 +170,7 @@ t.test('the etcd API', async (t) => {
 });
 
 t.test('the console', async (t) => {
-  askAt(`http://${follower}`);
+  switchEndpoint(`http://${follower}`);
   const { queues, groups } = await readCoordination(AbortSignal.timeout(60_000));
   t.ok(queues.some(({ name }) => name === 'q'));
   t.ok(groups.some(({ members }) => members.includes('good member')));

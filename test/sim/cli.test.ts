@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { StepOrder } from '@kvd/replica/order';
-import { type Bug, EXIT, hunt, main, ONCE_REAL_BUGS, PLANTED_BUGS, simulate } from '@kvd/sim';
+import { type Bug, EXIT, hunt, main, REGRESSION_BUGS, PLANTED_BUGS, simulate } from '@kvd/sim';
 import { type Test, test } from 'tap';
 import { boardAt, readTrace } from '../../packages/console/src/protocol/trace.js';
 
@@ -126,7 +126,7 @@ test('a safety violation exits with 1 and prints a smaller run and the command t
 });
 
 test('a cluster that does not come round exits with 6', async (t) => {
-  const bug = named(ONCE_REAL_BUGS, 'never-its-own-disk');
+  const bug = named(REGRESSION_BUGS, 'never-its-own-disk');
   const { seed } = await hunt(bug, 500);
   const { code, stdout } = await withBug(t, bug, seed ?? 0, '--no-shrink');
   t.equal(code, EXIT.liveness);

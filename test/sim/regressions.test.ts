@@ -3,7 +3,7 @@
  * must be found again. The seeds that found them must run without a violation now. A seed stands for another
  * plan whenever the simulator grows, so the planted bug is the test that lasts.
  */
-import { ONCE_REAL_BUGS, planOf, simulate } from '@kvd/sim';
+import { REGRESSION_BUGS, planOf, simulate } from '@kvd/sim';
 import t from 'tap';
 import { mustBeFound } from './support/hunt.js';
 
@@ -71,4 +71,4 @@ t.test('the seeds that once found a bug find nothing now', async (t) => {
   }
 });
 
-for (const bug of ONCE_REAL_BUGS) mustBeFound(t, bug);
+for (const bug of REGRESSION_BUGS) mustBeFound(t, bug);

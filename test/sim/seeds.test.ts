@@ -5,7 +5,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
-import { type Parts, planOf, runSeeds, simulate } from '@kvd/sim';
+import { type ReplicaOverrides, planOf, runSeeds, simulate } from '@kvd/sim';
 import { test } from 'tap';
 import { say } from './support/say.js';
 
@@ -100,7 +100,7 @@ test('the same seed gives the same run, event by event, and another one another 
 });
 
 test('a run in an endless loop is ended', async (t) => {
-  const circle: Parts = {
+  const circle: ReplicaOverrides = {
     replica: (_, owner) => {
       const again = (): void => owner.after(0, again);
       again();

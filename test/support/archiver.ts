@@ -1,6 +1,6 @@
 /** Runs `kvctl archive run` as a process that a test can kill, and compares what is restored with what there was. */
 import type { KvdClient } from '@kvd/client';
-import { ArchiveFolder, readArchive } from '@kvd/store';
+import { ArchiveDirectory, readArchive } from '@kvd/store';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -76,7 +76,7 @@ export class Archiver {
   /** Waits until the archive has this revision. Reads the folder itself, which is quicker than a process. */
   async until(revision: number): Promise<void> {
     const has = async (): Promise<boolean> => {
-      const report = await readArchive(new ArchiveFolder(this.directory)).catch(() => null);
+      const report = await readArchive(new ArchiveDirectory(this.directory)).catch(() => null);
       return (report?.stretches.at(-1)?.revision ?? -1) >= revision;
     };
     await until(has, `revision ${revision} in the archive`, () => this.stdout + this.stderr);

@@ -23,7 +23,7 @@ export function countWhile<T>(items: ArrayLike<T>, holds: (item: T) => boolean):
 }
 
 /** Returns the value of `name` in `map`. If there is none, inserts the result of `make` first. */
-export function obtain<K, V>(map: Map<K, V>, name: K, make: () => V): V {
+export function getOrCreate<K, V>(map: Map<K, V>, name: K, make: () => V): V {
   let value = map.get(name);
   if (value === undefined) map.set(name, (value = make()));
   return value;
@@ -34,7 +34,7 @@ export function groupBy<T, K>(items: Iterable<T>, nameOf: (item: T) => K | undef
   const groups = new Map<K, T[]>();
   for (const item of items) {
     const name = nameOf(item);
-    if (name !== undefined) obtain(groups, name, () => []).push(item);
+    if (name !== undefined) getOrCreate(groups, name, () => []).push(item);
   }
   return groups;
 }
@@ -55,13 +55,13 @@ export function most<T>(items: readonly T[], measure: (item: T) => number): numb
 }
 
 /** For each index, the maximum of the numbers up to and including it. */
-export function mostUpTo(numbers: readonly number[]): number[] {
+export function prefixMaxima(numbers: readonly number[]): number[] {
   let greatest = -Infinity;
   return numbers.map((number) => (greatest = Math.max(greatest, number)));
 }
 
 /** For each index, the minimum of the numbers from that index on. */
-export function leastFrom(numbers: readonly number[]): number[] {
+export function suffixMinima(numbers: readonly number[]): number[] {
   let smallest = Infinity;
   return numbers
     .toReversed()

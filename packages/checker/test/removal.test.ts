@@ -6,7 +6,7 @@
 import { test } from 'tap';
 import { partition } from '../src/linearizability/partition.js';
 import { Problem } from '../src/search/problem.js';
-import { effectOf, withoutKeys, withoutUnnoticed } from '../src/search/removal.js';
+import { effectOf, withoutKeys, withoutUnobserved } from '../src/search/removal.js';
 import { search } from '../src/search/search.js';
 import { linearizableHistory, Random } from './support/random.js';
 import { transactionalHistory } from './support/transactions.js';
@@ -39,7 +39,7 @@ test('steps of one key that are removable can be removed', (t) => {
     });
     for (const { steps } of partition({ operations }).groups) {
       const byStart = [...steps].sort((a, b) => a.start - b.start);
-      const smaller = withoutUnnoticed(byStart, ...stretch(random, byStart.length));
+      const smaller = withoutUnobserved(byStart, ...stretch(random, byStart.length));
       removed += byStart.length - smaller.length;
       if (search(new Problem(smaller, 1, null), unlimited).answer !== 'yes')
         t.fail(`seed ${seed}`, { byStart, smaller });
@@ -72,7 +72,7 @@ test('steps, demands and keys of a group that are removable can be removed', (t)
       const dropped = new Set(keys.map((_, place) => place).filter(() => random.chance(0.2)));
       const fewer = withoutKeys(weaker, dropped);
       if (fewer.length === 0) continue;
-      const smaller = withoutUnnoticed(fewer, ...stretch(random, fewer.length));
+      const smaller = withoutUnobserved(fewer, ...stretch(random, fewer.length));
       removed += fewer.length - smaller.length;
       const { answer } = search(new Problem(smaller, keys.length, null), unlimited, 1);
       if (answer !== 'yes') t.fail(`seed ${seed}: ${answer}`, { byStart, smaller });

@@ -8,7 +8,7 @@ import {
   REASON_BYTES_MAX,
   TIMEOUT_MS_MAX,
 } from '@kvd/protocol';
-import { type TlsDialler, tlsDialler } from '@kvd/socket';
+import { type TlsDialler, tlsDialer } from '@kvd/socket';
 import type { ConnectOptions, MutationOptions } from './options.js';
 
 const DEFAULT_TIMEOUT_MS = 5_000;
@@ -120,7 +120,7 @@ export function tlsFor({ endpoints, tls }: Pick<ConnectOptions, 'endpoints' | 't
   const options = checkObject('tls', tls ?? {});
   checkFields('tls: there is no option', options, ['ca', 'cert', 'key', 'serverName']);
   try {
-    return tlsDialler(options);
+    return tlsDialer(options);
   } catch (error) {
     throw bad(`tls.${error instanceof Error ? error.message : String(error)}`);
   }

@@ -3,7 +3,7 @@
  */
 import { checkNoOptions, closeTimeoutOf } from '@kvd/protocol';
 import type { TxnParts } from '@kvd/protocol';
-import { Belongings } from './belongings.js';
+import { HeldResources } from './held-resources.js';
 import type { Bytes } from './bytes.js';
 import { Caller } from './dispatch/caller.js';
 import { Dispatcher } from './dispatch/dispatcher.js';
@@ -11,13 +11,13 @@ import { Group } from './groups/group.js';
 import { Election } from './ownership/election.js';
 import type { Entry } from './entry.js';
 import { ClusterVersion } from './jobs/cluster-version.js';
-import { askJobs } from './jobs/operations.js';
+import { jobQueryFor } from './jobs/operations.js';
 import { Queue, type QueueOptions } from './jobs/queue.js';
 import { Leases } from './lease.js';
 import { type OpenSocket, openSocket as openClientSocket } from './connection/link.js';
 import { Locks } from './ownership/lock.js';
 import { Semaphore } from './ownership/semaphore.js';
-import { WaitingRooms } from './ownership/waiting-room.js';
+import { SemaphoreWaiters } from './ownership/semaphore-waiters.js';
 import { Journal } from './journal/journal.js';
 import { type JournalState, listJournals } from './journal/list-journals.js';
 import { Mirror, type MirrorOptions } from './mirror/mirror.js';
@@ -47,8 +47,8 @@ import {
   checkWhole,
   toSettings,
 } from './checks.js';
-import { askOutcome, type OperationName, type OperationOutcome } from './outcome.js';
-import type { Parts } from './ownership/ownership.js';
+import { queryOutcome, type OperationName, type OperationOutcome } from './outcome.js';
+import type { ClientContext } from './ownership/ownership.js';
 import type { ReplicateOptions } from './replicate/options.js';
 import { Replicated } from './replicate/replicated.js';
 import { type HistoryRevision, Reads } from './reads.js';
@@ -105,9 +105,9 @@ export class KvdClient {
   private readonly caller: Caller;
   private readonly reads: Reads;
   private readonly writes: Writes;
-  private readonly parts: Parts;
-  private readonly belongings = new Belongings();
-  private readonly rooms: WaitingRooms;
+  private readonly parts: ClientContext;
+  private readonly resources = new HeldResources();
+  private readonly rooms: SemaphoreWaiters;
   private readonly clusterVersion: ClusterVersion;
 
   private constructor(caller: Caller) {
@@ -118,12 +118,12 @@ export class KvdClient {
     this.lease = new Leases(caller);
     const { reads, writes, lease: leases } = this;
     const { over } = caller.dispatcher;
-    const { belongings } = this;
+    const { resources } = this;
     const { timeoutMs } = caller.settings;
     const watch = (options: WatchOptions): Watch => this.watch(options);
-    this.parts = { reads, writes, leases, over, timeoutMs, belongings, watch };
+    this.parts = { reads, writes, leases, over, timeoutMs, belongings: resources, watch };
     this.lock = new Locks(this.parts);
-    this.rooms = new WaitingRooms(this.parts);
+    this.rooms = new SemaphoreWaiters(this.parts);
   }
 
   /** As connect(). Tests pass `openSocket` and `random`. */
@@ -359,8 +359,8 @@ export class KvdClient {
 
   /** Returns a handle for the job queue with this name. No request is sent yet. */
   queue<Data = unknown>(name: string, options: QueueOptions = {}): Queue<Data> {
-    const { caller, belongings, clusterVersion } = this;
-    return new Queue<Data>(this, askJobs(caller, name), belongings, clusterVersion, name, options);
+    const { caller, resources, clusterVersion } = this;
+    return new Queue<Data>(this, jobQueryFor(caller, name), resources, clusterVersion, name, options);
   }
 
   /**
@@ -369,7 +369,7 @@ export class KvdClient {
    * gone away.
    */
   async outcome(operation: OperationName, options?: OperationOptions): Promise<OperationOutcome> {
-    return askOutcome(this.caller, operation, options);
+    return queryOutcome(this.caller, operation, options);
   }
 
   /**
@@ -405,7 +405,7 @@ export class KvdClient {
     const stageMs = Number.isFinite(timeoutMs) ? timeoutMs / 2 : undefined;
     // An earlier call may have started this with a longer timeout.
     await settlesWithin(
-      this.belongings.giveBackAll(() => this.caller.finishWrites(), stageMs),
+      this.resources.giveBackAll(() => this.caller.finishWrites(), stageMs),
       timeoutMs,
     );
     await this.caller.dispatcher.close();

@@ -14,7 +14,7 @@ const PART_KEYS = 10_000;
 /** The factor by which the batch size is reduced when a batch has too many bytes. */
 const SHRINK = 8;
 
-export interface PartsToDelete {
+export interface DeleteInPartsRequest {
   readonly range: KeyRange;
   readonly options: MutationOptions;
   /** Deletes a range as one revision. */
@@ -27,7 +27,7 @@ export interface PartsToDelete {
  * @throws KvdError With `outcome` 'unknown' once a batch has been deleted; the message then gives the number of deleted
  *   keys.
  */
-export async function deleteInParts(reads: Reads, parts: PartsToDelete): Promise<DeleteResult> {
+export async function deleteInParts(reads: Reads, parts: DeleteInPartsRequest): Promise<DeleteResult> {
   const { range, deleteAtOnce } = parts;
   const { count } = await reads.countFirst(range, WHOLE_KEYS_MAX + 1, parts.options);
   if (count <= WHOLE_KEYS_MAX) {
@@ -43,7 +43,7 @@ export async function deleteInParts(reads: Reads, parts: PartsToDelete): Promise
 
 async function deleteEachPart(
   reads: Reads,
-  { range, options, deleteAtOnce, onPart }: PartsToDelete,
+  { range, options, deleteAtOnce, onPart }: DeleteInPartsRequest,
 ): Promise<DeleteResult> {
   let partKeys = PART_KEYS;
   let rest: KeyRange | null = range;
@@ -71,9 +71,9 @@ async function deleteEachPart(
 function partlyDone(error: unknown, deleted: number): unknown {
   if (!(error instanceof KvdError)) return error;
   const message = `${error.message}; ${deleted} keys were deleted before; repeat the deletion for the rest`;
-  const told = new KvdError(error.code, message, 'unknown');
-  told.cause = error;
-  return told;
+  const partialError = new KvdError(error.code, message, 'unknown');
+  partialError.cause = error;
+  return partialError;
 }
 
 function isTooLarge(error: unknown): boolean {

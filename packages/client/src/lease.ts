@@ -46,14 +46,14 @@ export interface LeaseStatus {
   readonly keys: readonly Uint8Array[];
 }
 
-const SHARE = 3;
+const KEEP_ALIVES_PER_TTL = 3;
 /** The delay before a failed keep-alive is retried, capped at a third of the TTL. */
 const RETRY_MS = 1_000;
 /**
  * A timer that is late by this fraction of the TTL, and by at least this many ms, indicates that the process was
  * blocked.
  */
-const BLOCKED_SHARE = 0.1;
+const BLOCKED_TTL_FRACTION = 0.1;
 const BLOCKED_MS_MIN = 50;
 
 /** A lease that was granted to this client. */
@@ -84,7 +84,7 @@ export class Lease {
   ) {
     this.signal = this.lost.signal;
     this.watchExpiry();
-    if (isKept) this.scheduleKeepAlive(heldUntilMs - ttlMs + ttlMs / SHARE);
+    if (isKept) this.scheduleKeepAlive(heldUntilMs - ttlMs + ttlMs / KEEP_ALIVES_PER_TTL);
   }
 
   /**
@@ -111,7 +111,7 @@ export class Lease {
    */
   async revoke(options?: MutationOptions): Promise<DeleteResult> {
     this.isEnding = true;
-    this.clearKeeper();
+    this.clearKeepAliveTimer();
     try {
       const result = await this.leases.revoke(this.id, options);
       this.end();
@@ -131,10 +131,10 @@ export class Lease {
   stopKeepAlive(): void {
     checkNoOptions('stopKeepAlive', arguments[0]);
     this.isKept = false;
-    this.clearKeeper();
+    this.clearKeepAliveTimer();
   }
 
-  private clearKeeper(): void {
+  private clearKeepAliveTimer(): void {
     if (this.keeper !== null) clearTimeout(this.keeper);
     this.keeper = null;
     this.keepAliveDueMs = undefined;
@@ -167,7 +167,7 @@ export class Lease {
 
   private whyExpired(): string {
     if (!this.isKept) return '';
-    if (this.lateMs < Math.max(BLOCKED_MS_MIN, this.ttlMs * BLOCKED_SHARE))
+    if (this.lateMs < Math.max(BLOCKED_MS_MIN, this.ttlMs * BLOCKED_TTL_FRACTION))
       return `, because the cluster confirmed no keep-alive within ttlMs (${this.ttlMs})`;
     return (
       `, because the event loop of this process was blocked, or the process suspended, for at least ` +
@@ -185,7 +185,7 @@ export class Lease {
   }
 
   private scheduleKeepAlive(atMs: number): void {
-    this.clearKeeper();
+    this.clearKeepAliveTimer();
     const inMs = Math.max(0, Math.min(atMs - this.leases.now(), TIMER_MS_MAX));
     this.keepAliveDueMs = Math.max(atMs, this.leases.now());
     this.keeper = setTimeout(() => void this.keepAliveInBackground(), inMs);
@@ -196,12 +196,12 @@ export class Lease {
     this.checkTime();
     this.keepAliveDueMs = undefined;
     if (!this.isKept || this.isEnding) return;
-    let nextMs = sentMs + this.ttlMs / SHARE;
+    let nextMs = sentMs + this.ttlMs / KEEP_ALIVES_PER_TTL;
     try {
       await this.keepAliveOnce({ timeoutMs: Math.min(this.heldUntilMs - sentMs, TIMEOUT_MS_MAX) });
     } catch (error) {
       this.lastError = error;
-      nextMs = this.leases.now() + Math.min(RETRY_MS, this.ttlMs / SHARE);
+      nextMs = this.leases.now() + Math.min(RETRY_MS, this.ttlMs / KEEP_ALIVES_PER_TTL);
     }
     // The lease may have been revoked or lost, or the client closed, since the request was sent.
     if (this.isKept && !this.isEnding) this.scheduleKeepAlive(nextMs);

@@ -49,7 +49,7 @@ export type OperationOutcome =
  */
 export type OperationName = string | { readonly idempotencyKey: Bytes };
 
-export async function askOutcome(
+export async function queryOutcome(
   caller: Caller,
   operation: OperationName,
   options: OperationOptions | undefined,

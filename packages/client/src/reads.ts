@@ -208,7 +208,7 @@ export class Reads {
       index: 0,
     };
     /** The first part of a revision that continues on the next page. */
-    let begun: HistoryRevision | null = null;
+    let partial: HistoryRevision | null = null;
     /**
      * The revision at which the first page was read. Later ones are left out, or the history might never end.
      */
@@ -221,9 +221,9 @@ export class Reads {
       start = page.next;
       for (const part of page.revisions) {
         if (part.revision > through) return;
-        const whole = joined(begun, toHistoryRevision(part));
-        begun = null;
-        if (start?.revision === part.revision) begun = whole;
+        const whole = joined(partial, toHistoryRevision(part));
+        partial = null;
+        if (start?.revision === part.revision) partial = whole;
         else {
           yield whole;
           left -= 1;
@@ -286,9 +286,9 @@ function asHistory(response: Response): HistoryPage {
   return response;
 }
 
-/** Joins two parts of a revision. `begun` null: there is no earlier part. */
-function joined(begun: HistoryRevision | null, part: HistoryRevision): HistoryRevision {
-  return begun === null ? part : { ...part, events: [...begun.events, ...part.events] };
+/** Joins two parts of a revision. `partial` null: there is no earlier part. */
+function joined(partial: HistoryRevision | null, part: HistoryRevision): HistoryRevision {
+  return partial === null ? part : { ...part, events: [...partial.events, ...part.events] };
 }
 
 function toHistoryRevision({ revision, note, events }: HistoryPage['revisions'][number]): HistoryRevision {

@@ -50,7 +50,7 @@ export interface RestoreResult extends Readonly<RestoreCounts> {
 }
 
 /** Overrides that kvctl uses. */
-export interface RestoreWays {
+export interface RestoreOverrides {
   /** The entries to restore, instead of those in the cluster's history. */
   readonly past?: AsyncIterable<WireEntry> | undefined;
   /** True if the entries come from another cluster, whose lease ids refer to different leases. */
@@ -66,7 +66,7 @@ export async function restoreWith(
     readonly transact: Transact;
   },
   options: RestoreOptions,
-  { past, isForeign = false, onPart }: RestoreWays = {},
+  { past, isForeign = false, onPart }: RestoreOverrides = {},
 ): Promise<RestoreResult> {
   checkOptions(options, ['key', 'prefix', 'revision', 'at', 'dryRun', 'ifUnchangedSince']);
   const dryRun = checkFlag('dryRun', options.dryRun);

@@ -3,12 +3,12 @@ import { setImmediate as endOfTurn } from 'node:timers/promises';
 import type { TxnParts } from '@kvd/protocol';
 import t from 'tap';
 import { Entry } from '../src/entry.js';
-import { Caretaker } from '../src/replicate/caretaker.js';
-import { Machine } from '../src/replicate/machine.js';
-import { type Head, Places } from '../src/replicate/places.js';
+import { ObjectSnapshotter } from '../src/replicate/snapshotter.js';
+import { ObjectStateMachine } from '../src/replicate/machine.js';
+import { type SnapshotHead, ObjectKeys } from '../src/replicate/object-keys.js';
 
-const places = new Places('x');
-const machine = Machine.begin(() => null, {}, 1);
+const places = new ObjectKeys('x');
+const machine = ObjectStateMachine.begin(() => null, {}, 1);
 
 function entryOf(key: string, value: string): Entry {
   const parts = { createRevision: 7, modRevision: 7, version: 1, lease: 1 };
@@ -17,7 +17,7 @@ function entryOf(key: string, value: string): Entry {
 
 /** The only copy, 'me', in a cluster that does all it is asked to. `wrote(key)`: how often a transaction wrote the key. */
 function setUp(through: number) {
-  const head: Head = { id: 'old', through, parts: 1, bytes: 1, hash: '' };
+  const head: SnapshotHead = { id: 'old', through, parts: 1, bytes: 1, hash: '' };
   const done: string[] = [];
   const writes = {
     put: () => Promise.resolve({ revision: 8 }),
@@ -32,7 +32,7 @@ function setUp(through: number) {
   const copies = { signal: new AbortController().signal, entries: () => [me], get: () => me };
   const log = { get: () => entryOf(places.head, JSON.stringify(head)) };
   const parts = [{ writes }, places, { id: 'me' }, copies, log] as unknown;
-  const caretaker = new Caretaker(...(parts as ConstructorParameters<typeof Caretaker>));
+  const caretaker = new ObjectSnapshotter(...(parts as ConstructorParameters<typeof ObjectSnapshotter>));
   return { caretaker, head, wrote: (what: string) => done.filter((each) => each === what).length };
 }
 

@@ -1,7 +1,7 @@
 /** A reader of a mirror's changes ends with what the mirror has, however slowly it reads. */
 import fc from 'fast-check';
 import t from 'tap';
-import { Copy } from '../src/mirror/copy.js';
+import { MirrorCopy } from '../src/mirror/copy.js';
 import { LatestChanges } from '../src/mirror/latest-changes.js';
 import { WatchEvent } from '../src/watch/watch-event.js';
 
@@ -23,7 +23,7 @@ t.test('a slow reader gets the latest of each key, and no more than fits', async
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
       const changes = new LatestChanges();
-      const copy = new Copy((name, before, entry) => changes.note(name, before, entry));
+      const copy = new MirrorCopy((name, before, entry) => changes.note(name, before, entry));
       const reader = new Map<string, string>();
       const take = (): boolean => {
         const change = changes.take();
@@ -45,7 +45,7 @@ t.test('a slow reader gets the latest of each key, and no more than fits', async
 
 t.test('a key that came and went between two reads is not kept for the reader', async (t) => {
   const changes = new LatestChanges();
-  const copy = new Copy((name, before, entry) => changes.note(name, before, entry));
+  const copy = new MirrorCopy((name, before, entry) => changes.note(name, before, entry));
   for (let i = 0; i < 3; i += 1) {
     copy.advance([event('put', Buffer.from(`k${i}`), 2 * i + 1)], 2 * i + 1);
     copy.advance([event('delete', Buffer.from(`k${i}`), 2 * i + 2)], 2 * i + 2);

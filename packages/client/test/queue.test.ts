@@ -5,18 +5,18 @@
 import fc from 'fast-check';
 import t from 'tap';
 import {
-  type Contestant,
-  countInside,
+  type QueuedContender,
+  countAdmitted,
   keyOf,
   markOf,
-  obstacleOf,
+  blockerOf,
   queueOf,
   SHARED,
-} from '../src/ownership/queue.js';
+} from '../src/ownership/wait-queue.js';
 
 const PREFIX = 'kvd/lock/x/';
 
-interface Contender extends Contestant {
+interface Contender extends QueuedContender {
   readonly isOld: boolean;
   readonly mark: string | undefined;
   /** Has this contender found that it may enter? */
@@ -60,7 +60,7 @@ function isKept(
     else if (one !== undefined) {
       const queue = queueOf(keysOf(there), PREFIX);
       const at = queue.findIndex(({ key }) => key === one.key);
-      one.isInside ||= one.isOld ? mayEnterByOldRule(there, one) : obstacleOf(queue, at) === 'nothing';
+      one.isInside ||= one.isOld ? mayEnterByOldRule(there, one) : blockerOf(queue, at) === 'nothing';
     }
     const inside = there.filter(({ isInside }) => isInside);
     if (inside.some(({ room }) => inside.length > room)) return false;
@@ -89,12 +89,12 @@ t.test('the first is always in, and whoever waits for one waits for one before i
     fc.property(rooms, (all) => {
       const queue = all.map((room, i) => ({ key: String(i), createRevision: i + 1, room }));
       return queue.every((_, at) => {
-        const obstacle = obstacleOf(queue, at);
-        if (at < countInside(queue)) return obstacle === 'nothing';
+        const obstacle = blockerOf(queue, at);
+        if (at < countAdmitted(queue)) return obstacle === 'nothing';
         if (obstacle === 'nothing') return false;
         if (obstacle === 'anybody') return true;
         // It cannot enter as long as this one is there, even if all others before it have left.
-        return countInside([obstacle, queue[at] as Contestant]) === 1 && Number(obstacle.key) < at;
+        return countAdmitted([obstacle, queue[at] as QueuedContender]) === 1 && Number(obstacle.key) < at;
       });
     }),
   );

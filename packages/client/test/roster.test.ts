@@ -2,7 +2,7 @@
 import { Fifo, KvdError, prefixEnd, type Welcome } from '@kvd/protocol';
 import t from 'tap';
 import { isEmptyRange, toRange } from '../src/bytes.js';
-import { Roster } from '../src/connection/roster.js';
+import { EndpointList } from '../src/connection/endpoint-list.js';
 
 const none = () => false;
 
@@ -12,7 +12,7 @@ function welcome(leaderId: number, ...members: [id: number, address: string][]):
 }
 
 t.test('the leader is tried first, then given addresses, then learned ones', async (t) => {
-  const roster = new Roster(['a:1', 'b:1'], () => 0);
+  const roster = new EndpointList(['a:1', 'b:1'], () => 0);
   t.equal(roster.pick(0, none), 'a:1');
   roster.learn(welcome(3, [1, 'a:1'], [2, 'b:1'], [3, 'c:1'], [4, 'd:1']));
   t.equal(roster.leaderAddress, 'c:1');
@@ -23,7 +23,7 @@ t.test('the leader is tried first, then given addresses, then learned ones', asy
 });
 
 t.test('an address that fails is left alone for longer each time, until it works', async (t) => {
-  const roster = new Roster(['a:1'], () => 1);
+  const roster = new EndpointList(['a:1'], () => 1);
   const waits: number[] = [];
   let nowMs = 0;
   for (let i = 0; i < 10; i++) {
@@ -40,7 +40,7 @@ t.test('an address that fails is left alone for longer each time, until it works
 });
 
 t.test('the address with the fewest failures is preferred, and one to avoid is not used', async (t) => {
-  const roster = new Roster(['a:1', 'b:1'], () => 0);
+  const roster = new EndpointList(['a:1', 'b:1'], () => 0);
   roster.failed('a:1', 0, new Error('x'));
   t.equal(roster.pick(10_000, none), 'b:1');
   roster.avoid('b:1', 10_000, 500);
@@ -53,7 +53,7 @@ t.test('another cluster has taken the place of ours when it answers where most m
   const foreign = new KvdError('KVD_WRONG_CLUSTER', 'this is cluster d, not c');
   const gone = new KvdError('KVD_UNAVAILABLE', 'refused');
   const setUp = () => {
-    const roster = new Roster(['a:1', 'stray:1'], () => 0);
+    const roster = new EndpointList(['a:1', 'stray:1'], () => 0);
     roster.succeeded('a:1', true);
     roster.learn(welcome(1, [1, 'a:1'], [2, 'b:1'], [3, 'c:1']));
     return roster;

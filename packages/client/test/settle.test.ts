@@ -1,7 +1,7 @@
 /** A state is what JSON makes of it, so that copies that begin with a snapshot have the same. */
 import fc from 'fast-check';
 import t from 'tap';
-import { settle } from '../src/replicate/settle.js';
+import { freezeState } from '../src/replicate/freeze-state.js';
 
 t.test('a settled state is the same after JSON, and frozen', async (t) => {
   const json = fc.letrec((tie) => ({
@@ -21,7 +21,7 @@ t.test('a settled state is the same after JSON, and frozen', async (t) => {
   })).object as fc.Arbitrary<Record<string, unknown>>;
   fc.assert(
     fc.property(json, (state) => {
-      settle(state);
+      freezeState(state);
       t.strictSame(state, JSON.parse(JSON.stringify(state)));
       return Object.isFrozen(state) && Object.values(state).every((each) => Object.isFrozen(each));
     }),
@@ -37,10 +37,10 @@ t.test('what is not JSON is named with its place', async (t) => {
     'state is not JSON: Map': new Map(),
   };
   for (const [message, state] of Object.entries(wrong))
-    t.throws(() => settle(state), { code: 'KVD_REJECTED', message });
+    t.throws(() => freezeState(state), { code: 'KVD_REJECTED', message });
   const before = { n: 0, list: [1, 2] };
-  settle(before);
+  freezeState(before);
   const next = { n: -0, list: before.list, more: [-0] };
-  settle(next, before);
+  freezeState(next, before);
   t.ok(Object.is(next.n, 0) && Object.is(next.more[0], 0));
 });

@@ -2,7 +2,7 @@
 import type { KvEvent, WatchMessage } from '@kvd/protocol';
 import fc from 'fast-check';
 import t from 'tap';
-import { type Portion, WatchPosition } from '../src/watch/watch-position.js';
+import { type WatchDelivery, WatchPosition } from '../src/watch/watch-position.js';
 
 function put(revision: number, key = 'k'): KvEvent {
   const entry = {
@@ -20,7 +20,7 @@ function events(previous: number, revision: number, more: boolean, ...all: KvEve
   return { type: 'events', previous, revision, more, events: all };
 }
 
-function take(position: WatchPosition, message: WatchMessage): Portion | null | 'broken' {
+function take(position: WatchPosition, message: WatchMessage): WatchDelivery | null | 'broken' {
   if (message.type === 'ended') throw new Error('an end is for the subscription');
   return position.take(message);
 }

@@ -1,7 +1,7 @@
 /** The console's application shell: the header, the login form, page-wide notices, and the view selected by the URL. */
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
-import { asked, reach } from './api/call.js';
+import { asked, reachability } from './api/call.js';
 import { ClusterView } from './cluster/cluster-view.js';
 import { CoordinationView } from './coordination/coordination-view.js';
 import { DataView } from './data/data-view.js';
@@ -9,23 +9,23 @@ import { Button, Command, Empty, Field, Form, Help, type Parent, Problem } from 
 import { HelpBubble } from './parts/help.js';
 import { useUntilAborted } from './parts/hooks.js';
 import { ThemeButton } from './parts/theme.js';
-import { whileSeen } from './parts/visible.js';
+import { whileVisible } from './parts/visible.js';
 import { ProtocolView } from './protocol/protocol-view.js';
-import { isKept } from './reload/keep-page.js';
+import { isPageCached } from './reload/register-worker.js';
 import { LearnView } from './scenarios/learn-view.js';
 import {
   askedId,
   connection,
   follow,
   isKnown,
-  isOld,
+  isDataStale,
   leadership,
   problems,
   replicas,
   servedBy,
 } from './state/cluster.js';
 import { hrefOf, route } from './state/route.js';
-import { isAdmin, session, showToken, tokenName } from './state/session.js';
+import { isAdmin, session, logIn, tokenName } from './state/session.js';
 
 interface View {
   readonly name: string;
@@ -46,12 +46,12 @@ export function App() {
   const now = session.value;
   if (now.phase === 'asking') return <p class="first">Asking the replica…</p>;
   if (now.phase === 'token-needed') return <LogIn refusal={now.refusal} />;
-  return <Inside problem={now.problem} />;
+  return <Shell problem={now.problem} />;
 }
 
-function Inside({ problem }: { readonly problem: string }) {
+function Shell({ problem }: { readonly problem: string }) {
   const admin = isAdmin.value;
-  useUntilAborted((signal) => whileSeen(signal, follow), [admin]);
+  useUntilAborted((signal) => whileVisible(signal, follow), [admin]);
   const offered = VIEWS.filter(({ needsAdmin }) => admin || !needsAdmin);
   const view = VIEWS.find(({ name }) => name === route.value.view) ?? VIEWS[0];
   useEffect(() => {
@@ -99,7 +99,7 @@ function Header({ views, now }: { readonly views: readonly View[]; readonly now:
       {tokenName.value !== undefined && (
         <span class="who">
           {tokenName.value}
-          <Button class="quiet" onClick={() => void showToken('')}>
+          <Button class="quiet" onClick={() => void logIn('')}>
             Log out
           </Button>
         </span>
@@ -114,7 +114,7 @@ function LogIn({ refusal }: { readonly refusal: string }) {
   const text = useSignal('');
   return (
     <main class="log-in">
-      <Form onSend={() => showToken(text.value)}>
+      <Form onSend={() => logIn(text.value)}>
         <h1>This cluster asks for a token</h1>
         <label for="token">Token</label>
         <Field id="token" type="password" autocomplete="off" autofocus placeholder="kvd_…" text={text} />
@@ -135,7 +135,7 @@ function LogIn({ refusal }: { readonly refusal: string }) {
 // Notices shown on every view: the data is stale, or now comes from a different replica.
 
 function Notices() {
-  if (reach.value === 'foreign')
+  if (reachability.value === 'foreign')
     return (
       <Notice>
         Another cluster has taken the address of this page. What you see is old. Load the page again to see
@@ -146,8 +146,8 @@ function Notices() {
     return <Notice>No replica answers. What you see is old. The page goes on as soon as one does.</Notice>;
   return (
     <>
-      {isOld.value && route.value.view !== 'cluster' && <Old />}
-      <MovedOn />
+      {isDataStale.value && route.value.view !== 'cluster' && <StaleDataNotice />}
+      <FailoverNotice />
     </>
   );
 }
@@ -155,7 +155,7 @@ function Notices() {
 /**
  * Without a quorum, data may be stale. Explains that the page shows one replica's local state, and suggests a remedy.
  */
-function Old() {
+function StaleDataNotice() {
   const alarm = problems.value.find(({ severity }) => severity === 'alarm');
   return (
     <Notice>
@@ -174,7 +174,7 @@ function Old() {
  * Reports a failover to another replica. If the browser has not cached the page, it links to that replica for
  * reloading.
  */
-function MovedOn() {
+function FailoverNotice() {
   const isBack = replicas.value.get(servedBy.value)?.silent === false;
   const { view, query } = route.value;
   if (asked.value === '' || isBack) return null;
@@ -182,7 +182,7 @@ function MovedOn() {
     <p class="moved-on" role="status">
       Replica {servedBy.value}, which this page came from, is silent. The page goes on with replica{' '}
       {askedId.value}.
-      {!isKept.value && (
+      {!isPageCached.value && (
         <>
           {' '}
           To load it again,{' '}

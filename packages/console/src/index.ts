@@ -1,7 +1,7 @@
 /** The console components that the playground reuses. The console's own entry point is main.tsx. */
 export { HelpBubble } from './parts/help.js';
 export { ThemeButton } from './parts/theme.js';
-export { Picture } from './protocol/picture.js';
+export { SequenceDiagram } from './protocol/sequence-diagram.js';
 export { PlayerButtons } from './protocol/player.js';
 export type { Step } from './protocol/step.js';
 export { readTrace, type Trace } from './protocol/trace.js';

@@ -1,10 +1,10 @@
 /** Entry point of the web console, which every replica serves. */
 import { render } from 'preact';
 import { App } from './app.js';
-import { keepPage } from './reload/keep-page.js';
+import { registerServiceWorker } from './reload/register-worker.js';
 import { begin } from './state/session.js';
 
-const place = document.getElementById('app');
-if (place !== null) render(<App />, place);
+const root = document.getElementById('app');
+if (root !== null) render(<App />, root);
 void begin();
-void keepPage();
+void registerServiceWorker();

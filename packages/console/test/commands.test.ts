@@ -1,15 +1,15 @@
 /** Tests that the commands that the page shows reach the cluster of the page. */
 import { test } from 'tap';
-import { commandAt, type Place } from '../src/parts/command-text.js';
+import { commandAt, type ClusterTarget } from '../src/parts/command-text.js';
 
-const HERE: Place = {
+const HERE: ClusterTarget = {
   endpoints: ['10.0.0.1:15000', '10.0.0.2:15000'],
   hasTls: false,
   needsToken: false,
   directory: '',
 };
 
-function typed(command: string, place: Partial<Place> = {}): string {
+function typed(command: string, place: Partial<ClusterTarget> = {}): string {
   const { start, where, rest } = commandAt(command, { ...HERE, ...place });
   return `${start}${where}${rest}`;
 }

@@ -1,8 +1,8 @@
 /** Tests how keys and values of any bytes are shown and sent. */
 import { test } from 'tap';
 import { bytesField, bytesIn, bytesOf, encoded, shown, textOf } from '../src/api/bytes.js';
-import { insideOf, roomOf } from '../src/coordination/inside.js';
-import { editable, readJson, whyNoJson } from '../src/data/json-text.js';
+import { occupancyOf, capacityOf } from '../src/coordination/holders.js';
+import { editable, readJson, jsonSyntaxError } from '../src/data/json-text.js';
 import {
   folderOf,
   isIn,
@@ -51,11 +51,11 @@ test('JSON is edited laid out, and stored as it was', async (t) => {
   t.equal(save(text), stored, 'what nobody changed stays as it is');
   t.equal(save('{ "a": 2,\n "b": [ "x y" ] }'), '{"a":2,"b":["x y"]}\n', 'in one line again');
   t.equal(save('{ "a": '), '{ "a": \n');
-  t.match(whyNoJson(stored, '{ "a": '), /JSON/);
-  t.equal(whyNoJson(stored, '[1]'), '');
+  t.match(jsonSyntaxError(stored, '{ "a": '), /JSON/);
+  t.equal(jsonSyntaxError(stored, '[1]'), '');
   const own = '{\n\t"a": 1\n}';
   t.equal(editable(own).text, own, 'somebody has laid it out already');
-  t.equal(whyNoJson('text', 'other'), '');
+  t.equal(jsonSyntaxError('text', 'other'), '');
   const windows = editable('a=1\r\nb=2\r\n');
   t.equal(windows.text, 'a=1\nb=2\n');
   t.equal(windows.save('a=1\nb=3\n'), 'a=1\r\nb=3\r\n', 'lines end as before');
@@ -64,14 +64,14 @@ test('JSON is edited laid out, and stored as it was', async (t) => {
 test('who holds a lock or a semaphore', async (t) => {
   const lease = 'kvd/lock/a-2/00000000000a0000';
   t.same(
-    [roomOf(lease, false), roomOf(lease, true), roomOf(`${lease}-5`, false)],
+    [capacityOf(lease, false), capacityOf(lease, true), capacityOf(`${lease}-5`, false)],
     [1, Number.POSITIVE_INFINITY, 5],
   );
-  t.same(insideOf([1, 1, 1]), { inside: 1, room: 1 });
-  t.same(insideOf([3, 3]), { inside: 2, room: 3 });
-  t.same(insideOf([3, 2, 3]), { inside: 2, room: 2 }, 'the least that any of them has room for');
+  t.same(occupancyOf([1, 1, 1]), { inside: 1, room: 1 });
+  t.same(occupancyOf([3, 3]), { inside: 2, room: 3 });
+  t.same(occupancyOf([3, 2, 3]), { inside: 2, room: 2 }, 'the least that any of them has room for');
   const many = Number.POSITIVE_INFINITY;
-  t.match(insideOf([many, many, 1, many]), { inside: 2 }, 'a writer waits for the readers');
+  t.match(occupancyOf([many, many, 1, many]), { inside: 2 }, 'a writer waits for the readers');
 });
 
 test('a right may be to one key, or to those between two', async (t) => {

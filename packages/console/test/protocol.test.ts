@@ -2,7 +2,7 @@
 import { test } from 'tap';
 import { applyLine, Board, electionStory, furthest } from '../src/protocol/board.js';
 import type { Step } from '../src/protocol/step.js';
-import { isOver, storyOf } from '../src/protocol/story.js';
+import { isOver, traceRequest } from '../src/protocol/request-trace.js';
 import { boardAt, readTrace } from '../src/protocol/trace.js';
 
 /** A put that replica 2 passes on to replica 1, which leads. The disk of replica 3 is held. */
@@ -101,7 +101,7 @@ test('a request is followed from the client to the answer, in whatever order rep
     { type: 'received', at: 4, replica: 1, request: '1:9', from: 'client', kind: 'put', key: 'b' },
     { type: 'durable', at: 5, replica: 1, slot: 6 },
   ];
-  const scenes = storyOf([...PUT, ...others].reverse(), '2:1');
+  const scenes = traceRequest([...PUT, ...others].reverse(), '2:1');
   t.equal(scenes.length, PUT.length);
   t.match(scenes[0], { from: 0, to: [2] }, 'the client asks replica 2');
   t.match(scenes[1], { from: 2, to: [1] }, 'which asks the leader');
@@ -109,11 +109,11 @@ test('a request is followed from the client to the answer, in whatever order rep
   const members = [1, 2, 3];
   t.notOk(isOver(scenes, members), 'replicas 2 and 3 have not applied it');
   const rest = [2, 3].map((replica) => ({ type: 'applied', at: 30, replica, slot: 7, revision: 3 }));
-  t.notOk(isOver(storyOf([...PUT, ...rest], '2:1'), members), 'the disk of replica 3 is held');
+  t.notOk(isOver(traceRequest([...PUT, ...rest], '2:1'), members), 'the disk of replica 3 is held');
   const held = { type: 'durable', at: 40, replica: 3, slot: 7 };
-  t.ok(isOver(storyOf([...PUT, ...rest, held], '2:1'), members));
+  t.ok(isOver(traceRequest([...PUT, ...rest, held], '2:1'), members));
   const ofLeader = PUT.filter(({ replica, request }) => replica === 1 && request !== '2:1');
-  const leads = storyOf(ofLeader, '2:f1', members);
+  const leads = traceRequest(ofLeader, '2:f1', members);
   t.same(
     leads.find(({ step }) => step.type === 'proposed')?.to,
     [2, 3],
@@ -122,7 +122,7 @@ test('a request is followed from the client to the answer, in whatever order rep
   t.notOk(isOver(leads, members), 'the others have not told anything yet');
   t.notOk(
     isOver(
-      storyOf(
+      traceRequest(
         PUT.filter(({ replica }) => replica === 2),
         '2:1',
       ),

@@ -10,7 +10,7 @@ const PROGRAM = fileURLToPath(new URL('../../../bin/kvd-embedded', import.meta.u
 /** How long after a stop request the process is killed. It normally exits by itself before that. */
 const STOP_MS_MAX = 10_000;
 /** Maps the exit codes of kvd (docs/OPERATIONS.md) to the error codes that the host program sees. */
-const CODE_OF: Readonly<Record<number, ErrorCode>> = {
+const ERROR_CODE_BY_EXIT_CODE: Readonly<Record<number, ErrorCode>> = {
   2: 'KVD_BAD_REQUEST',
   3: 'KVD_STORAGE',
   4: 'KVD_STORAGE',
@@ -23,7 +23,7 @@ type Failed = Extract<FromReplica, { readonly type: 'failed' }>;
 type Report = Extract<FromReplica, { readonly type: 'status' }>;
 
 /** How the process exited. */
-export interface Ended {
+export interface ProcessExit {
   readonly error: KvdError;
   /** True if it crashed or was killed, in which case the replica may be restarted. */
   readonly isCrash: boolean;
@@ -38,7 +38,7 @@ export class ReplicaProcess {
   #hasWarned = false;
   /** Rejects if the process exits before it is ready. */
   readonly ready: Promise<Ready>;
-  readonly ended: Promise<Ended>;
+  readonly ended: Promise<ProcessExit>;
 
   /** @throws KvdError if the process cannot be spawned at all */
   constructor(options: GivenOptions, cwd: string, log: LogOutput) {
@@ -61,9 +61,9 @@ export class ReplicaProcess {
     });
     if (this.#child.stderr !== null) log.read(this.#child.stderr);
     this.ended = new Promise((resolve) => {
-      this.#child.once('error', (error) => resolve(this.#describeEnd(error.message)));
+      this.#child.once('error', (error) => resolve(this.#describeExit(error.message)));
       this.#child.once('close', (code, signal) =>
-        resolve(this.#describeEnd(signal === null ? `it exited with ${code}` : `${signal} ended it`)),
+        resolve(this.#describeExit(signal === null ? `it exited with ${code}` : `${signal} ended it`)),
       );
     });
     this.ready = new Promise((resolve, reject) => {
@@ -75,7 +75,7 @@ export class ReplicaProcess {
       });
       void this.ended.then(({ error }) => reject(error));
     });
-    this.#tell({ type: 'start', options });
+    this.#send({ type: 'start', options });
   }
 
   get pid(): number {
@@ -87,7 +87,7 @@ export class ReplicaProcess {
     this.#lastNumber += 1;
     const number = this.#lastNumber;
     const answer = new Promise<Report['status']>((resolve) => this.#reports.set(number, resolve));
-    this.#tell({ type: 'status', number });
+    this.#send({ type: 'status', number });
     try {
       return await Promise.race([
         answer,
@@ -101,7 +101,7 @@ export class ReplicaProcess {
   }
 
   async stop(): Promise<void> {
-    this.#tell({ type: 'stop' });
+    this.#send({ type: 'stop' });
     const timer = setTimeout(() => this.kill(), STOP_MS_MAX);
     await this.ended;
     clearTimeout(timer);
@@ -117,15 +117,15 @@ export class ReplicaProcess {
     this.#hasWarned = true;
   }
 
-  #tell(message: ToReplica): void {
+  #send(message: ToReplica): void {
     // A send error is ignored, because the exit of the process is detected anyway.
     if (this.#child.connected) this.#child.send(message, () => undefined);
   }
 
-  #describeEnd(how: string): Ended {
+  #describeExit(how: string): ProcessExit {
     const failed = this.#failed;
     if (failed !== null) {
-      const code = CODE_OF[failed.exitCode];
+      const code = ERROR_CODE_BY_EXIT_CODE[failed.exitCode];
       return {
         error: new KvdError(code ?? 'KVD_INTERNAL', failed.reason, 'not-done'),
         isCrash: code === undefined,

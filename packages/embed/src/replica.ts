@@ -103,7 +103,7 @@ class RunningReplica implements Replica {
     this.#log = log;
     this.#process = first;
     this.#pipe = ready.pipe;
-    void this.#keepRunning();
+    void this.#supervise();
   }
 
   get pid(): number {
@@ -115,7 +115,7 @@ class RunningReplica implements Replica {
   }
 
   async connect(options: ProgramClientOptions = {}): Promise<KvdClient> {
-    const client = await this.#ask(() => connectByPipe(options, () => this.#pipe));
+    const client = await this.#withProcess(() => connectByPipe(options, () => this.#pipe));
     this.#clients = [...this.#clients.filter((each) => each.deref()), new WeakRef(client)];
     if (this.#hasEnded) await client.close();
     return client;
@@ -123,7 +123,7 @@ class RunningReplica implements Replica {
 
   async status(): Promise<ReplicaReport> {
     checkNoOptions('status', arguments[0]);
-    return (await this.#ask((process) => process.status())) as ReplicaReport;
+    return (await this.#withProcess((process) => process.status())) as ReplicaReport;
   }
 
   async stop(options: CloseOptions = {}): Promise<void> {
@@ -146,14 +146,14 @@ class RunningReplica implements Replica {
   }
 
   /** Runs an operation on the current process. Waits during a restart, and retries if the process exits meanwhile. */
-  async #ask<T>(question: (process: ReplicaProcess) => Promise<T>): Promise<T> {
+  async #withProcess<T>(operation: (process: ReplicaProcess) => Promise<T>): Promise<T> {
     for (;;) {
       if (this.signal.aborted) throw this.signal.reason;
       if (this.#stopping !== null) throw new KvdError('KVD_CLOSED', 'the replica was stopped');
       const process = this.#process;
       try {
         await process.ready;
-        return await question(process);
+        return await operation(process);
       } catch (error) {
         if (process === this.#process && !this.#hasEnded) throw error;
       }
@@ -182,7 +182,7 @@ class RunningReplica implements Replica {
    * Why safe: this is equivalent to a reboot of its machine. Everything it acknowledged is on its disk, and clients
    *   retry requests that got no response.
    */
-  async #keepRunning(): Promise<void> {
+  async #supervise(): Promise<void> {
     for (;;) {
       const { error, isCrash } = await this.#process.ended;
       if (this.#stopping !== null) return;

@@ -4,13 +4,13 @@ import type { ReplicaApi } from '@kvd/replica';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { KeyRange } from './kv/ranges.js';
-import type { Headers } from './services/identity.js';
+import type { ResponseHeaders } from './services/id-mapping.js';
 
 /**
  * Sends requests to the replica with the permissions of one token. Its promises never reject: errors are returned as
  * responses.
  */
-export interface Asker {
+export interface ReplicaClient {
   request(request: Request): Promise<Response>;
   /** Assigns sequence numbers to mutations, so that they can be retried safely when the leader fails. */
   readonly session: {
@@ -22,7 +22,7 @@ export interface Asker {
  * The result of checking a connection's client certificate. The connection is refused if the certificate is missing or
  * not trusted.
  */
-interface Proof {
+interface CertificateIdentity {
   /** The token that the certificate maps to. Empty if there is none. */
   readonly token: TokenId;
   /** The reason for refusing the connection, or null if it may be used. */
@@ -59,7 +59,7 @@ export interface Logins {
 
 export interface EtcdPorts {
   readonly replica: Pick<ReplicaApi, 'watch' | 'unwatch' | 'forgetWatches' | 'watchedThrough' | 'status'>;
-  readonly askerOf: (token: TokenId) => Asker;
+  readonly askerOf: (token: TokenId) => ReplicaClient;
   readonly logins: Logins;
   /** True if TLS is on, so that clients can present certificates. */
   readonly hasTls: boolean;
@@ -69,7 +69,7 @@ export interface EtcdPorts {
    */
   whyRightsAreWorthless(): Promise<string | null>;
   /** Returns the identity that the client presented when it connected. */
-  proofOf(socket: Socket): Proof;
+  proofOf(socket: Socket): CertificateIdentity;
   /** Records which token watches which keys, if reads are logged. */
   onWatch(token: TokenId, remoteAddress: string, request: Parameters<ReplicaApi['watch']>[2]): void;
   /**
@@ -123,9 +123,9 @@ export interface EtcdPorts {
 /** The client that a request came from. */
 export interface Caller {
   readonly ports: EtcdPorts;
-  readonly headers: Headers;
+  readonly headers: ResponseHeaders;
   readonly token: TokenId;
-  readonly asker: Asker;
+  readonly asker: ReplicaClient;
   readonly remoteAddress: string;
   /** An opaque object that identifies the connection. */
   readonly connection: object;

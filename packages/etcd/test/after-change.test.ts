@@ -7,9 +7,9 @@ import { deleteRange, put } from '../src/services/kv-service.js';
 import { txn } from '../src/kv/txn.js';
 import { DeleteRangeRequest, PutRequest, TxnRequest } from '../src/codec/kv-messages.js';
 import type { Caller, EtcdPorts } from '../src/ports.js';
-import { Headers } from '../src/services/identity.js';
+import { ResponseHeaders } from '../src/services/id-mapping.js';
 
-const headers = new Headers(new FakeReplica());
+const headers = new ResponseHeaders(new FakeReplica());
 const UNKNOWN = { message: 'etcdserver: request timed out' };
 const key = Buffer.from('a');
 

@@ -11,7 +11,7 @@ import { FLAG, FRAME, frame, FRAME_HEADER_BYTES } from '../src/http2/frames.js';
 import { encodeHeaders, type HeaderMap } from '../src/http2/hpack.js';
 import type { Stream } from '../src/http2/stream.js';
 import type { EtcdPorts } from '../src/ports.js';
-import { Callers } from '../src/server/callers.js';
+import { CallAuthenticator } from '../src/server/callers.js';
 import { EtcdServer } from '../src/server/etcd-server.js';
 import { JsonGateway } from '../src/server/json-gateway.js';
 import { Uploads } from '../src/server/uploads.js';
@@ -266,7 +266,7 @@ test('a request over HTTP/1.1 that does not come to its end is given up', async 
   const times = { headersTimeout: 50, requestTimeout: 50, connectionsCheckingInterval: 10 };
   const ports = { replica: new FakeReplica() } as unknown as EtcdPorts;
   const gateway = new JsonGateway(
-    { ports, methods: [], callers: new Callers(ports), uploads: new Uploads() },
+    { ports, methods: [], callers: new CallAuthenticator(ports), uploads: new Uploads() },
     async () => '',
     times,
   );

@@ -7,10 +7,10 @@ import { until } from '../../../test/support/kvd-process.js';
 import { FakeReplica } from '../../kvd/test/fake-replica.js';
 import { WatchCreateRequest, WatchRequest as WatchRequestMessage } from '../src/codec/kv-messages.js';
 import type { Caller, EtcdPorts } from '../src/ports.js';
-import { Headers } from '../src/services/identity.js';
-import type { Conversation } from '../src/services/method.js';
+import { ResponseHeaders } from '../src/services/id-mapping.js';
+import type { StreamListener } from '../src/services/method.js';
 import { WATCHES } from '../src/services/watch-service.js';
-import { Watch, type WatchAnswer } from '../src/services/watch.js';
+import { Watch, type WatchResponseBody } from '../src/services/watch.js';
 
 const caller = { token: NO_TOKEN } as Caller;
 const NO_PUT = 0;
@@ -18,8 +18,8 @@ const NO_PUT = 0;
 function watchWith(
   t: Test,
   fields: object,
-): { readonly told: WatchAnswer[]; readonly tell: (message: WatchMessage) => void } {
-  const told: WatchAnswer[] = [];
+): { readonly told: WatchResponseBody[]; readonly tell: (message: WatchMessage) => void } {
+  const told: WatchResponseBody[] = [];
   const request = WatchCreateRequest.decode(WatchCreateRequest.encode({ key: Buffer.from('a'), ...fields }));
   const watch = new Watch(1, request, caller, {
     open: () => undefined,
@@ -66,7 +66,7 @@ test('a revision is told when the rest of it does not concern the watch', async 
 
 /** The stream of a client, at a replica that is told here what to say. */
 function streamWith(answerTo: (request: Request) => Promise<Response>): {
-  readonly conversation: Conversation<unknown>;
+  readonly conversation: StreamListener<unknown>;
   readonly told: unknown[];
   /** What the replica was asked, and how it answers. */
   readonly opened: { readonly sink: WatchSink; readonly id: number; readonly fromRevision: number }[];
@@ -92,7 +92,7 @@ function streamWith(answerTo: (request: Request) => Promise<Response>): {
   const asking = {
     ...caller,
     ports,
-    headers: new Headers(replica),
+    headers: new ResponseHeaders(replica),
     asker: { request: answerTo },
   } as unknown as Caller;
   return { conversation: method.open(asking, answers), told, opened };

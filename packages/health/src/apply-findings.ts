@@ -16,7 +16,7 @@ export function isStuck({ status }: ReplicaHealth): boolean {
 }
 
 /** Returns one alarm for each slot that replicas are stuck on. */
-export function judgeApplyFailures(replicas: readonly ReplicaHealth[]): Finding[] {
+export function checkApplyFailures(replicas: readonly ReplicaHealth[]): Finding[] {
   const stuck = replicas.filter(isStuck);
   const slotOf = ({ status }: ReplicaHealth): number => numberIn(fieldsIn(status, 'applyFailure'), 'slot');
   return [...new Set(stuck.map(slotOf))].map((slot) => {

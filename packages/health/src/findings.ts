@@ -3,7 +3,7 @@
  * Paxos, each with the command that fixes it. `kvctl status` and the console show the same findings. The checks are
  * pure: the caller passes in everything that is known about the cluster.
  */
-import { isStuck, judgeApplyFailures } from './apply-findings.js';
+import { isStuck, checkApplyFailures } from './apply-findings.js';
 import {
   alarm,
   type Finding,
@@ -20,14 +20,14 @@ import {
   textIn,
   warning,
 } from './health.js';
-import { judgeReplica, RENEW, type Surroundings } from './replica-findings.js';
+import { checkReplica, RENEW, type ClusterHealthContext } from './replica-findings.js';
 
 const ORDER: readonly Severity[] = ['alarm', 'warning', 'note'];
 const RECOVER = 'kvctl recover plan DIRECTORY';
 
 /** Returns the findings, most severe first. An empty list means that the cluster is healthy. */
 export function findings({ replicas, nowMs }: Health): Finding[] {
-  const twins = twinsIn(replicas);
+  const duplicates = duplicateIncarnationsIn(replicas);
   const voters = votersIn(replicas);
   const missing = voters.filter((id) => !replicas.some((each) => each.id === id && canVote(each)));
   const isLocal = replicas.some(({ status }) => status['local'] === true);
@@ -35,18 +35,20 @@ export function findings({ replicas, nowMs }: Health): Finding[] {
   const up = voters.length - missing.length;
   const cluster = { replicas, nowMs, isLocal, voters, missing, up, majority };
   return [
-    ...judgeApplyFailures(replicas),
-    ...judgeMajority(cluster),
-    ...judgeStates(replicas),
-    ...judgeExposure(replicas),
-    ...judgeLevel(replicas),
-    ...[...twins].map(judgeTwins),
-    ...replicas.filter(({ id }) => !twins.has(id)).flatMap((replica) => [...judgeReplica(replica, cluster)]),
+    ...checkApplyFailures(replicas),
+    ...checkQuorum(cluster),
+    ...checkStateHashes(replicas),
+    ...checkExposure(replicas),
+    ...checkClusterVersion(replicas),
+    ...[...duplicates].map(duplicateIncarnationAlarm),
+    ...replicas
+      .filter(({ id }) => !duplicates.has(id))
+      .flatMap((replica) => [...checkReplica(replica, cluster)]),
   ].sort((a, b) => ORDER.indexOf(a.severity) - ORDER.indexOf(b.severity));
 }
 
 /** Checks that there is a leader, and how many more replica failures the quorum can tolerate. */
-function judgeMajority({ replicas, isLocal, voters, missing, up, majority }: Surroundings): Finding[] {
+function checkQuorum({ replicas, isLocal, voters, missing, up, majority }: ClusterHealthContext): Finding[] {
   const which = (isSo: (replica: ReplicaHealth) => boolean, ids = missing): number[] =>
     ids.filter((id) => replicas.some((each) => each.id === id && isSo(each)));
   const hasLeader = replicas.some((replica) => leads(replica) || follows(replica));
@@ -62,12 +64,12 @@ function judgeMajority({ replicas, isLocal, voters, missing, up, majority }: Sur
   if (voters.length > 0 && up < majority) {
     const [full, ended] = [which(isDiskFull), which(hasBadCertificate)];
     const away = missing.filter((id) => !full.includes(id) && !ended.includes(id));
-    const cures = [
+    const remedies = [
       away.length > 0 && `start ${listed(away)}`,
       ended.length > 0 && `renew the certificate of ${listed(ended)}`,
       full.length > 0 && `make room on the full ${full.length === 1 ? 'disk' : 'disks'} of ${listed(full)}`,
     ].filter(Boolean);
-    const sentence = `No reads and no writes: only ${up} of ${voters.length} voting replicas ${away.length < missing.length ? 'can vote' : 'run'}, and ${majority} have to. Nothing is lost while their disks are there: ${cures.join(', and ')}.`;
+    const sentence = `No reads and no writes: only ${up} of ${voters.length} voting replicas ${away.length < missing.length ? 'can vote' : 'run'}, and ${majority} have to. Nothing is lost while their disks are there: ${remedies.join(', and ')}.`;
     if (isLocal && away.length > 0) return [alarm(0, sentence, 'kvctl cluster up')];
     if (voters.length - away.length >= majority) return [alarm(0, sentence, ended.length > 0 ? RENEW : '')];
     return [alarm(0, `${sentence} If they are gone for good, make a new cluster of what is left.`, RECOVER)];
@@ -121,12 +123,17 @@ function canVote({ error, status }: ReplicaHealth): boolean {
 }
 
 /** Returns the replicas that are running twice (duplicate incarnations), with the addresses of both processes. */
-function twinsIn(replicas: readonly ReplicaHealth[]): ReadonlyMap<number, readonly string[]> {
+function duplicateIncarnationsIn(replicas: readonly ReplicaHealth[]): ReadonlyMap<number, readonly string[]> {
   const found = replicas.flatMap(({ status }) => listIn(status, 'twins'));
-  return new Map(found.map((twin) => [numberIn(twin, 'id'), (twin.addresses as string[] | undefined) ?? []]));
+  return new Map(
+    found.map((duplicate) => [
+      numberIn(duplicate, 'id'),
+      (duplicate.addresses as string[] | undefined) ?? [],
+    ]),
+  );
 }
 
-function judgeTwins([id, addresses]: readonly [number, readonly string[]]): Finding {
+function duplicateIncarnationAlarm([id, addresses]: readonly [number, readonly string[]]): Finding {
   const where = addresses.length > 1 ? `, at ${addresses.join(' and ')}` : '';
   return alarm(
     id,
@@ -135,7 +142,7 @@ function judgeTwins([id, addresses]: readonly [number, readonly string[]]): Find
 }
 
 /** Replicas that applied the same slots must have the same state. */
-function judgeStates(replicas: readonly ReplicaHealth[]): Finding[] {
+function checkStateHashes(replicas: readonly ReplicaHealth[]): Finding[] {
   const seen = new Map<number, { id: number; hash: string }>();
   for (const { id, status } of replicas) {
     const applied = numberIn(status, 'appliedThrough');
@@ -159,7 +166,7 @@ function judgeStates(replicas: readonly ReplicaHealth[]): Finding[] {
  * Reports a leader that holds back the cluster version. A leader that supports a lower version than the other replicas
  * cannot detect this itself.
  */
-function judgeLevel(replicas: readonly ReplicaHealth[]): Finding[] {
+function checkClusterVersion(replicas: readonly ReplicaHealth[]): Finding[] {
   const leader = replicas.find(leads);
   if (leader === undefined) return [];
   const levelOf = ({ status }: ReplicaHealth): number => numberIn(status, 'ownLevel');
@@ -170,7 +177,7 @@ function judgeLevel(replicas: readonly ReplicaHealth[]): Finding[] {
 }
 
 /** Reports the replicas that are exposed to unauthenticated clients, with one finding for each reason. */
-function judgeExposure(replicas: readonly ReplicaHealth[]): Finding[] {
+function checkExposure(replicas: readonly ReplicaHealth[]): Finding[] {
   const byReason = new Map<string, number[]>();
   for (const { id, status } of replicas) {
     const reason = textIn(status, 'exposure');

@@ -30,7 +30,7 @@ const NAMES = { certExpires: 'certificate', caExpires: 'CA' };
 export const RENEW = 'kvctl cert renew --dir tls';
 
 /** The cluster-wide information that the checks of a replica need. */
-export interface Surroundings extends Health {
+export interface ClusterHealthContext extends Health {
   /** True for a local cluster started by `kvctl cluster` or `npm start`. */
   readonly isLocal: boolean;
   readonly voters: number[];
@@ -40,35 +40,39 @@ export interface Surroundings extends Health {
   readonly majority: number;
 }
 
-export function* judgeReplica(replica: ReplicaHealth, cluster: Surroundings): Iterable<Finding> {
+export function* checkReplica(replica: ReplicaHealth, cluster: ClusterHealthContext): Iterable<Finding> {
   if (replica.error !== '') return yield unreachable(replica, cluster);
-  if (!isStuck(replica)) yield* judgeWork(replica, cluster);
-  yield* judgeDisk(replica, cluster);
-  yield* judgeTokens(replica);
-  yield* judgeClock(replica);
-  yield* judgeTls(replica, cluster);
+  if (!isStuck(replica)) yield* checkProgress(replica, cluster);
+  yield* checkDisk(replica, cluster);
+  yield* checkThrottledTokens(replica);
+  yield* checkClockSkew(replica);
+  yield* checkTls(replica, cluster);
 }
 
 /** By process state: why a replica of a local development cluster does not respond, and the command that helps. */
-const TRIED: Readonly<Record<string, readonly [why: string, command: string]>> = {
+const LOCAL_PROCESS_ADVICE: Readonly<Record<string, readonly [why: string, command: string]>> = {
   running: ['runs, but nothing is heard of it: one of the two is cut off, or has lost its disk', 'status'],
   stopped: ['does not run. Start it again', 'cluster restart ID'],
   paused: ['is paused. Let it go on', 'cluster resume ID'],
   'cut-off': ['is cut off from the others. Reconnect it', 'cluster reconnect ID'],
 };
 
-function unreachable(replica: ReplicaHealth, { isLocal, voters, up, majority }: Surroundings): Finding {
-  const { id, address, error, process = '', note: told = '' } = replica;
+function unreachable(
+  replica: ReplicaHealth,
+  { isLocal, voters, up, majority }: ClusterHealthContext,
+): Finding {
+  const { id, address, error, process = '', note: leaderNote = '' } = replica;
   const name = id === 0 ? address : `Replica ${id}`;
   // The replica responds, but only with the reason why it cannot report its status yet.
   const [, starting] = /^KVD_UNAVAILABLE: (.*)$/.exec(error) ?? [];
   if (starting !== undefined) return warning(id, `${name}: ${starting}.`);
   if (hasBadCertificate(replica))
     return alarm(id, `${name} runs at ${address}, but ${error}. Give it a new one.`, RENEW);
-  const [why, command] = TRIED[process] ?? [];
+  const [why, command] = LOCAL_PROCESS_ADVICE[process] ?? [];
   if (command !== undefined)
     return warning(id, `Replica ${id} ${why}.`, `kvctl ${command.replace('ID', String(id))}`);
-  const more = told === '' || told === 'cannot be reached' ? '' : ` The leader says: ${told}.`;
+  const more =
+    leaderNote === '' || leaderNote === 'cannot be reached' ? '' : ` The leader says: ${leaderNote}.`;
   if (isLocal)
     return warning(
       id,
@@ -85,10 +89,13 @@ function unreachable(replica: ReplicaHealth, { isLocal, voters, up, majority }: 
   );
 }
 
-function* judgeWork({ id, status, note: told = '' }: ReplicaHealth, { replicas }: Health): Iterable<Finding> {
+function* checkProgress(
+  { id, status, note: leaderNote = '' }: ReplicaHealth,
+  { replicas }: Health,
+): Iterable<Finding> {
   const isStopped = textIn(status, 'role') === 'stopped';
   const own = textIn(status, 'reason');
-  const reason = told === '' || (isStopped && own !== '') ? own : told;
+  const reason = leaderNote === '' || (isStopped && own !== '') ? own : leaderNote;
   const { down, ready } = status;
   if (isStopped) yield alarm(id, `Replica ${id} takes no part: ${reason}.`);
   else if (reason !== '') yield (ready === false ? warning : note)(id, `Replica ${id}: ${reason}.`);
@@ -124,7 +131,7 @@ export function mebibytes(bytes: number): string {
   return `${Math.floor(bytes / 1024 ** 2)} MiB`;
 }
 
-function* judgeTokens({ id, status }: ReplicaHealth): Iterable<Finding> {
+function* checkThrottledTokens({ id, status }: ReplicaHealth): Iterable<Finding> {
   for (const use of listIn(status, 'busiest').filter(({ heldBack }) => heldBack === true))
     yield note(
       id,
@@ -133,7 +140,7 @@ function* judgeTokens({ id, status }: ReplicaHealth): Iterable<Finding> {
     );
 }
 
-function* judgeDisk(replica: ReplicaHealth, { up }: Surroundings): Iterable<Finding> {
+function* checkDisk(replica: ReplicaHealth, { up }: ClusterHealthContext): Iterable<Finding> {
   const { id, status, load } = replica;
   if (isDiskFull(replica)) {
     const next = roleOf(replica) === 'stopped' ? 'and it goes on by itself' : 'before it stops voting';
@@ -176,7 +183,7 @@ function* judgeDisk(replica: ReplicaHealth, { up }: Surroundings): Iterable<Find
  * Checks for clock skew. Changes are timestamped with the leader's clock, and each replica validates certificates
  * against its own clock.
  */
-function judgeClock({ id, status }: ReplicaHealth): Finding[] {
+function checkClockSkew({ id, status }: ReplicaHealth): Finding[] {
   const aheadMs = numberIn(status, 'clockOffsetMs');
   if (Math.abs(aheadMs) < CLOCK_WARNING_MS) return [];
   const sentence = `The clock of replica ${id} is ${duration(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'} those of the others. Times in the history may be wrong, and certificates count as expired or not yet valid. Set it, and keep it right with NTP.`;
@@ -190,13 +197,13 @@ export function historySentence(status: ReplicaHealth['status']): string {
   if (status['compactRevision'] === undefined) return '';
   const gone = numberIn(status, 'compactRevision');
   const history = fieldsIn(status, 'history');
-  const [ms, ofPrograms] = [numberIn(history, 'ms'), numberIn(history, 'programsCompactRevision')];
+  const [ms, systemCompactRevision] = [numberIn(history, 'ms'), numberIn(history, 'programsCompactRevision')];
   const age = ms > 0 ? `, ${duration(ms)} or more ago` : '';
-  const programs =
-    ofPrograms > gone
-      ? ` That of kvd/, and of all keys at once, goes back to revision ${ofPrograms + 1}.`
+  const systemSentence =
+    systemCompactRevision > gone
+      ? ` That of kvd/, and of all keys at once, goes back to revision ${systemCompactRevision + 1}.`
       : '';
-  return `The history goes back to ${gone === 0 ? 'the first revision' : `revision ${gone + 1}${age}`}.${programs}`;
+  return `The history goes back to ${gone === 0 ? 'the first revision' : `revision ${gone + 1}${age}`}.${systemSentence}`;
 }
 
 function duration(ms: number): string {
@@ -207,7 +214,7 @@ function duration(ms: number): string {
   return minutes < 2_880 ? `${Math.round(minutes / 60)} hours` : `${Math.round(minutes / 1_440)} days`;
 }
 
-function* judgeTls({ id, status }: ReplicaHealth, { nowMs }: Health): Iterable<Finding> {
+function* checkTls({ id, status }: ReplicaHealth, { nowMs }: Health): Iterable<Finding> {
   const tls = fieldsIn(status, 'tls');
   const problem = textIn(tls, 'problem');
   if (problem !== '') yield alarm(id, `The certificate of replica ${id}: ${problem}.`, RENEW);

@@ -17,7 +17,7 @@ import { describeError, type ExitCode, usage } from './errors.js';
 import { splitAddress } from './http.js';
 import { type Encoding, parseBytes, printableAs } from './io/bytes.js';
 import { type Format, Output } from './io/output.js';
-import { askReplicas, type ReplicaReport } from './replicas.js';
+import { fetchReplicaReports, type ReplicaReport } from './replicas.js';
 import { ownToken, takeTokenFrom } from './rights/own-token.js';
 import { type Stop, stoppable } from './stop.js';
 
@@ -39,7 +39,7 @@ export interface GlobalArgs {
 }
 
 /** What the shell shares with the commands that run inside it. */
-export interface ShellParts {
+export interface ShellSession {
   readonly client: KvdClient;
   /** The clientKey of the context that `client` was made for. */
   readonly clientKey: string;
@@ -50,9 +50,9 @@ export interface ShellParts {
 export const DEFAULT_ENDPOINT = '127.0.0.1:15000';
 export const DEFAULT_TIMEOUT_MS = 5_000;
 /** If there is no connection after this long, check whether anything is listening. */
-const LOOK_AFTER_MS = 100;
+const LISTENER_CHECK_DELAY_MS = 100;
 /** Matches loopback addresses. */
-const HERE = /^(127\.|localhost:|\[::1\])/;
+const LOOPBACK_ADDRESS = /^(127\.|localhost:|\[::1\])/;
 /** How long to wait for unresponsive replicas once another one has responded. */
 const STRAGGLERS_MS = 1_000;
 
@@ -74,7 +74,7 @@ export class Context {
   /** @throws CliError usage if options conflict */
   constructor(
     readonly args: GlobalArgs,
-    private readonly shell?: ShellParts,
+    private readonly shell?: ShellSession,
     out = new Output(args.output),
   ) {
     if (args.hex && args.base64) throw usage('--hex and --base64 exclude each other');
@@ -125,7 +125,7 @@ export class Context {
     const { endpoints } = this;
     const other =
       this.args.endpoints === DEFAULT_ENDPOINT ? '; --endpoints names another one' : '; --dir says which';
-    const help = endpoints.every((address) => HERE.test(address))
+    const help = endpoints.every((address) => LOOPBACK_ADDRESS.test(address))
       ? `: kvctl cluster up starts a cluster on this machine${other}`
       : '';
     return `no kvd runs at ${endpoints.join(', ')}${help}`;
@@ -141,14 +141,14 @@ export class Context {
       throw new KvdError('KVD_UNAVAILABLE', this.nobody, 'not-done');
   }
 
-  /** How long askReplicas() waits for unresponsive replicas. An explicit --timeout applies in full. */
+  /** How long fetchReplicaReports() waits for unresponsive replicas. An explicit --timeout applies in full. */
   get stragglersMs(): number {
     return this.isTimeoutGiven ? this.timeoutMs : STRAGGLERS_MS;
   }
 
   /** The status of every replica. */
   replicas(): Promise<ReplicaReport[]> {
-    return askReplicas(this.endpoints, this.timeoutMs, this.stragglersMs, this.tls);
+    return fetchReplicaReports(this.endpoints, this.timeoutMs, this.stragglersMs, this.tls);
   }
 
   /**
@@ -202,7 +202,7 @@ export class Context {
     // The check runs only if there is no connection yet. Usually there is one by then.
     const gone = new AbortController();
     const look = (): void => void this.refuseNobody().catch((error: unknown) => gone.abort(error));
-    const timer = setTimeout(look, LOOK_AFTER_MS);
+    const timer = setTimeout(look, LISTENER_CHECK_DELAY_MS);
     try {
       return await connect({ ...where, ...who, timeoutMs, consistency, ...limit, signal: gone.signal });
     } catch (error) {
@@ -243,8 +243,8 @@ function asFlag(message: string): string {
 export function withHint(error: unknown, context: Context): unknown {
   if (error instanceof KvdError && error.message.includes('asks for a token'))
     error.message = `${error.message}; kvctl shows the one in --token-file or KVCTL_TOKEN`;
-  const isNobody = error instanceof Error && /ECONNREFUSED|connection refused/.test(error.message);
-  if (isNobody && context.args.endpoints === DEFAULT_ENDPOINT)
+  const isConnectionRefused = error instanceof Error && /ECONNREFUSED|connection refused/.test(error.message);
+  if (isConnectionRefused && context.args.endpoints === DEFAULT_ENDPOINT)
     error.message = `${error.message}; ${context.nobody}`;
   return error;
 }

@@ -9,7 +9,7 @@ import { ownToken } from './rights/own-token.js';
 
 export type Method = 'GET' | 'PUT' | 'POST';
 
-export interface HttpAnswer {
+export interface HttpCallResponse {
   readonly status: number;
   readonly body: string;
 }
@@ -51,11 +51,11 @@ export async function httpCall(
   timeoutMs: number,
   body?: unknown,
   { headers, stop, tls }: CallOptions = {},
-): Promise<HttpAnswer> {
+): Promise<HttpCallResponse> {
   const startMs = performance.now();
-  const late = new AbortController();
-  const abortIn = (ms: number): NodeJS.Timeout => setTimeout(() => late.abort(), ms);
-  const signal = stop === undefined ? late.signal : AbortSignal.any([late.signal, stop]);
+  const timedOut = new AbortController();
+  const abortIn = (ms: number): NodeJS.Timeout => setTimeout(() => timedOut.abort(), ms);
+  const signal = stop === undefined ? timedOut.signal : AbortSignal.any([timedOut.signal, stop]);
   const ofBody = body !== undefined && { 'content-type': 'application/json' };
   const request = openRequest(address, path, tls, { method, headers: { ...ofBody, ...headers }, signal });
   let timer = abortIn(isIP(splitAddress(address).host) === 0 ? LOOKUP_MS_MAX : timeoutMs);
@@ -71,9 +71,12 @@ export async function httpCall(
   } catch (thrown) {
     const error = thrown as NodeJS.ErrnoException;
     if (!signal.aborted)
-      throw new HttpError(whyNoKvd(error) ?? whyLost(error, address), error.code === 'ECONNREFUSED');
+      throw new HttpError(
+        whyNoKvd(error) ?? connectionErrorText(error, address),
+        error.code === 'ECONNREFUSED',
+      );
     throw new HttpError(
-      `did not answer within ${late.signal.aborted ? timeoutMs : Math.round(performance.now() - startMs)} ms`,
+      `did not answer within ${timedOut.signal.aborted ? timeoutMs : Math.round(performance.now() - startMs)} ms`,
       false,
     );
   } finally {
@@ -110,7 +113,7 @@ export async function bodyOf(response: AsyncIterable<Buffer>): Promise<string> {
   return Buffer.concat(chunks).toString();
 }
 
-function whyLost(error: NodeJS.ErrnoException, address: string): string {
+function connectionErrorText(error: NodeJS.ErrnoException, address: string): string {
   const message = errorMessage(error);
   switch (error.code) {
     case 'ECONNREFUSED':

@@ -8,7 +8,7 @@ import { type JsonFields, readErrorJson } from '@kvd/protocol';
 import { unavailable } from './errors.js';
 import {
   fieldsIn,
-  type HttpAnswer,
+  type HttpCallResponse,
   httpCall,
   HttpError,
   type Method,
@@ -18,7 +18,7 @@ import {
 } from './http.js';
 
 /** How to reach a cluster over HTTP. */
-export interface Reach {
+export interface ClusterAccess {
   readonly endpoints: readonly string[];
   readonly timeoutMs: number;
   readonly tls: TlsDialler | null;
@@ -40,8 +40,14 @@ export interface ReplicaReport {
 }
 
 /** The status of the leader, or else of any replica. Empty when none answers. */
-export async function anyStatus({ endpoints, timeoutMs, tls }: Reach): Promise<ReplicaReport['status']> {
-  const reports = (await askReplicas(endpoints, timeoutMs, 100, tls)).filter(({ reachable }) => reachable);
+export async function anyStatus({
+  endpoints,
+  timeoutMs,
+  tls,
+}: ClusterAccess): Promise<ReplicaReport['status']> {
+  const reports = (await fetchReplicaReports(endpoints, timeoutMs, 100, tls)).filter(
+    ({ reachable }) => reachable,
+  );
   return (reports.find(({ status }) => status.role === 'leader') ?? reports[0])?.status ?? {};
 }
 
@@ -49,13 +55,13 @@ export async function anyStatus({ endpoints, timeoutMs, tls }: Reach): Promise<R
  * Returns a report for every replica, sorted by id. Each request may take `timeoutMs`. Once one replica has responded,
  * the others have `stragglersMs` left, so that an unresponsive replica does not delay the result.
  */
-export async function askReplicas(
+export async function fetchReplicaReports(
   endpoints: readonly string[],
   timeoutMs: number,
   stragglersMs = timeoutMs,
   tls: TlsDialler | null = null,
 ): Promise<ReplicaReport[]> {
-  const reports = await askEndpoints(endpoints, timeoutMs, stragglersMs, tls);
+  const reports = await fetchEndpointReports(endpoints, timeoutMs, stragglersMs, tls);
   // Two clusters may have replicas with the same ids.
   const nameOf = (report: ReplicaReport, id = report.id): string => `${id} ${textOf(report, 'clusterId')}`;
   const byName = new Map<string, ReplicaReport>();
@@ -72,19 +78,19 @@ export async function askReplicas(
     [...missing].map(async ([name, { id, address }]) => {
       // An endpoint that did not respond is not queried again.
       const asked = reports.find((report) => !report.reachable && report.address === address);
-      const report = asked ?? (await ask(address, id, Math.min(timeoutMs, stragglersMs), tls));
+      const report = asked ?? (await fetchReport(address, id, Math.min(timeoutMs, stragglersMs), tls));
       return [name, report.reachable ? report : { ...report, id }] as const;
     }),
   );
   for (const [name, report] of more) if (!byName.has(nameOf(report))) byName.set(name, report);
   const known = new Set([...byName.values()].map((report) => report.address));
-  const strangers = reports.filter((report) => !report.reachable && !known.has(report.address));
+  const unidentified = reports.filter((report) => !report.reachable && !known.has(report.address));
   // If others responded, an unresponsive endpoint is most likely a member that is already listed.
-  const all = byName.size > 0 ? [...byName.values()] : strangers;
+  const all = byName.size > 0 ? [...byName.values()] : unidentified;
   return all.sort((a, b) => a.id - b.id);
 }
 
-async function askEndpoints(
+async function fetchEndpointReports(
   endpoints: readonly string[],
   timeoutMs: number,
   stragglersMs: number,
@@ -97,7 +103,7 @@ async function askEndpoints(
   };
   const reports = await Promise.all(
     [...new Set(endpoints)].map((address) =>
-      ask(address, 0, timeoutMs, tls, { onAnswer, stop: late.signal }),
+      fetchReport(address, 0, timeoutMs, tls, { onAnswer, stop: late.signal }),
     ),
   );
   clearTimeout(timer);
@@ -130,15 +136,15 @@ export function severalClusters(clusters: readonly (readonly ReplicaReport[])[])
 }
 
 /** @throws KvdError KVD_WRONG_CLUSTER when the endpoints belong to different clusters */
-export async function refuseSeveralClusters({ endpoints, timeoutMs, tls }: Reach): Promise<void> {
+export async function refuseSeveralClusters({ endpoints, timeoutMs, tls }: ClusterAccess): Promise<void> {
   if (endpoints.length < 2) return;
-  const reports = await askEndpoints(endpoints, timeoutMs, Math.min(timeoutMs, OTHERS_MS), tls);
+  const reports = await fetchEndpointReports(endpoints, timeoutMs, Math.min(timeoutMs, OTHERS_MS), tls);
   const clusters = clustersIn(reports.filter(({ reachable }) => reachable));
   if (clusters.length > 1) throw severalClusters(clusters);
 }
 
 /** `among.stop` aborts when the other replicas responded long enough ago. */
-async function ask(
+async function fetchReport(
   address: string,
   id: number,
   timeoutMs: number,
@@ -167,7 +173,7 @@ async function ask(
 }
 
 /** @throws Error if the response is not a status, with kvd's error or a message that the server is not kvd */
-function statusIn(answer: HttpAnswer): JsonFields & { readonly id: number } {
+function statusIn(answer: HttpCallResponse): JsonFields & { readonly id: number } {
   const fields = fieldsIn(answer.body);
   const { id, code, message } = fields;
   if (answer.status === 200 && typeof id === 'number') return { ...fields, id };
@@ -218,16 +224,16 @@ export function leaderOf(reports: readonly ReplicaReport[]): number {
  * Sends a request to the endpoints in turn, and returns the response body as parsed by `read`.
  * @throws KvdError, CliError unavailable
  */
-export async function askCluster<T>(
-  reach: Reach,
+export async function requestCluster<T>(
+  access: ClusterAccess,
   read: (body: string) => T,
   method: Method,
   target: string,
   body?: unknown,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<T> {
-  const { endpoints, timeoutMs, tls } = reach;
-  await refuseSeveralClusters(reach);
+  const { endpoints, timeoutMs, tls } = access;
+  await refuseSeveralClusters(access);
   const failures: string[] = [];
   for (const address of endpoints) {
     try {

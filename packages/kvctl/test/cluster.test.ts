@@ -14,7 +14,7 @@ import { findingsText, statusLine, statusTable, versionText } from '../src/comma
 import { Context } from '../src/context.js';
 import { exitCodeOf, refused, usage } from '../src/errors.js';
 import { makeDirectory } from '../src/io/files.js';
-import { askReplicas, type ReplicaReport } from '../src/replicas.js';
+import { fetchReplicaReports, type ReplicaReport } from '../src/replicas.js';
 import { serve } from './serve.js';
 
 const five: Layout = {
@@ -276,7 +276,7 @@ t.test('a silent replica is waited for once, and one that is not ready is asked 
     if (url === '/v1/status') return [200, status];
     return [503, { code: 'KVD_UNAVAILABLE', message: 'no leader is known' }];
   });
-  const reports = await askReplicas([one, silent], 60_000, 300);
+  const reports = await fetchReplicaReports([one, silent], 60_000, 300);
   t.match(reports, [
     { id: 1, reachable: true, status: { ready: false, reason: 'no leader is known' } },
     { id: 2, address: silent, reachable: false, error: /^did not answer within \d+ ms$/ },
@@ -289,7 +289,7 @@ t.test('once a replica has answered, silent ones get less time', async (t) => {
   const members = [{ id: 2, address: silent }];
   const one = await replica(t, () => [200, { id: 1, role: 'leader', members }]);
   for (const endpoints of [[one], [one, silent]]) {
-    t.match(await askReplicas(endpoints, 60_000, 100), [
+    t.match(await fetchReplicaReports(endpoints, 60_000, 100), [
       { id: 1, reachable: true },
       { id: 2, address: silent, reachable: false, error: /^did not answer within \d{3,4} ms$/ },
     ]);

@@ -1,6 +1,6 @@
 /** Tests the sentences of `kvctl explain`, from lines as `GET /v1/slots` gives them. */
 import t from 'tap';
-import { type ReplicaTimes, type SlotLine, storyOf } from '../src/explain/slot-story.js';
+import { type ReplicaTimes, type SlotLine, timelineText } from '../src/explain/slot-timeline.js';
 
 const AT = Date.UTC(2026, 0, 2, 3, 4, 5);
 const NOWHERE = { arrived: null, proposed: null, accepted: null, durable: null, chosen: null, applied: null };
@@ -26,7 +26,7 @@ const line: SlotLine = {
 
 t.test('a change is followed from its arrival to where each replica is', async (t) => {
   t.equal(
-    storyOf(line, null),
+    timelineText(line, null),
     [
       'put a by ada (why\\x1b[2Jnot), operation 65536.7, revision 9, in slot 12 of the log.',
       '03:04:05.000  it came to replica 1, the leader',
@@ -46,22 +46,22 @@ t.test('what nobody remembers is said to be forgotten, and what is known is told
   const time = '2026-01-02T03:04:05.000Z';
   const old = { ...line, slot: null, ballot: null, time, replicas: [] };
   t.match(
-    storyOf(old, null),
+    timelineText(old, null),
     /^put a by ada .*, revision 9, at 2026-01-02T03:04:05\.000Z\.\n.* is forgotten/,
   );
   const restarted = { ...line, time, replicas: [{ ...NOWHERE, id: 1 }] };
   t.match(
-    storyOf(restarted, null),
+    timelineText(restarted, null),
     /No replica remembers .* Replica 1 led, and took it up at 2026.*\nReplica 1 remembers nothing/,
   );
   t.match(
-    storyOf({ ...line, value: 'noop', commands: [], revision: null }, null),
+    timelineText({ ...line, value: 'noop', commands: [], revision: null }, null),
     /^Nothing: .*, in slot 12/,
   );
   const range = { kind: 'delete-range', from: 'a/', toBase64: '/w==' };
   t.match(
-    storyOf({ ...line, commands: [put, range] }, range),
+    timelineText({ ...line, commands: [put, range] }, range),
     /^delete-range a\/ to base64:\/w==, revision 9/,
   );
-  t.match(storyOf({ ...line, commands: [put, range] }, null), /^2 changes:\n {2}put a/);
+  t.match(timelineText({ ...line, commands: [put, range] }, null), /^2 changes:\n {2}put a/);
 });

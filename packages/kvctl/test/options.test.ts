@@ -11,7 +11,7 @@ import { root, startCluster, type TestCluster } from '../../../test/support/clus
 import { COMMAND_NAMES } from '../src/cli/commands.js';
 import type { GlobalOption } from '../src/cli/define/globals.js';
 import { runCli } from '../src/cli/run-cli.js';
-import { mayBeIdle, usedBy } from '../src/cli/usage-errors.js';
+import { mayBeUnused, usedBy } from '../src/cli/usage-errors.js';
 import { Context } from '../src/context.js';
 import { exitCodeOf } from '../src/errors.js';
 import { Output } from '../src/io/output.js';
@@ -469,7 +469,7 @@ t.test(
       for (const name of GLOBALS) {
         const shown = `${command} --${name}`;
         if (!usedBy(command).includes(name)) {
-          if (mayBeIdle(name, command)) continue;
+          if (mayBeUnused(name, command)) continue;
           const needed = words.length > 0 ? words : [...command.split(' '), ...(NEEDED[command] ?? [])];
           const { exitCode, text } = await bed.run([...values[name], ...needed]);
           t.equal(exitCode, 2, shown);

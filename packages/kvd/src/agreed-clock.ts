@@ -7,12 +7,12 @@
  * wall clock if no other replica is reachable. A jump is adopted only once it has lasted for a while: peers are polled
  * every few seconds, and a replica on its own has no other clock to compare with.
  */
-import { type Clocks, SYSTEM } from './live/wall-clock.js';
+import { type Clocks, SYSTEM_CLOCKS } from './live/wall-clock.js';
 
 /** Properly synchronized clocks differ by less than this. */
-const NEAR_MS = 500;
-const PATIENCE_MS = 15_000;
-const PATIENCE_ALONE_MS = 300_000;
+const SKEW_TOLERANCE_MS = 500;
+const JUMP_DELAY_MS = 15_000;
+const JUMP_DELAY_ALONE_MS = 300_000;
 
 export class AgreedClock {
   readonly #clocks: Clocks;
@@ -24,7 +24,7 @@ export class AgreedClock {
   #wrongSinceMs: number | null = null;
   #hasAgreed = false;
 
-  constructor(aheadMs: () => number | null, clocks = SYSTEM) {
+  constructor(aheadMs: () => number | null, clocks = SYSTEM_CLOCKS) {
     this.#aheadMs = aheadMs;
     this.#clocks = clocks;
     this.#offsetMs = clocks.wallMs() - clocks.steadyMs();
@@ -35,11 +35,11 @@ export class AgreedClock {
     const steadyMs = this.#clocks.steadyMs();
     const aheadMs = this.#aheadMs();
     const wantedMs = this.#clocks.wallMs() - (aheadMs ?? 0) - steadyMs;
-    const isNear = Math.abs(wantedMs - this.#offsetMs) < NEAR_MS;
+    const isNear = Math.abs(wantedMs - this.#offsetMs) < SKEW_TOLERANCE_MS;
     this.#wrongSinceMs ??= steadyMs;
     // The first peer measurement after startup is adopted at once, because there was no better information before.
-    const patienceMs = aheadMs === null ? PATIENCE_ALONE_MS : this.#hasAgreed ? PATIENCE_MS : 0;
-    if (isNear || steadyMs - this.#wrongSinceMs >= patienceMs) {
+    const jumpDelayMs = aheadMs === null ? JUMP_DELAY_ALONE_MS : this.#hasAgreed ? JUMP_DELAY_MS : 0;
+    if (isNear || steadyMs - this.#wrongSinceMs >= jumpDelayMs) {
       this.#offsetMs = wantedMs;
       this.#wrongSinceMs = null;
     }

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import type { AddressInfo, ListenOptions, Server } from 'node:net';
 import type { LogEntry, Slot } from '@kvd/paxos';
-import { hasRoomFor, Holdings, type TokenId } from '@kvd/protocol';
+import { hasCapacityFor, UsageByOwner, type TokenId } from '@kvd/protocol';
 import type { LogStore } from '@kvd/replica';
 import { asPromise } from '@kvd/store';
 
@@ -25,15 +25,15 @@ export async function within<T>(ms: number, work: Promise<T>): Promise<T | null>
   return Promise.race([work, deadline]).finally(() => clearTimeout(timer));
 }
 
-/** Tracks each token's usage of a limited resource. Tokens that use little of it may draw on a reserve (hasRoomFor). */
-export class Shares {
-  readonly #held = new Holdings();
+/** Tracks each token's usage of a limited resource. Tokens that use little of it may draw on a reserve (hasCapacityFor). */
+export class CapacityLimiter {
+  readonly #held = new UsageByOwner();
   #all = 0;
 
   constructor(readonly max: number) {}
 
   hasRoom(token: TokenId, size = 1): boolean {
-    return hasRoomFor(this.#held.of(token) + size - 1, this.#all + size - 1, this.max);
+    return hasCapacityFor(this.#held.of(token) + size - 1, this.#all + size - 1, this.max);
   }
 
   /** Acquires capacity and returns the function that releases it. */

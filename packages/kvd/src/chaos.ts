@@ -16,7 +16,7 @@ interface ChaosPorts {
 }
 
 /** A placeholder timer for a role that stays down until it is explicitly restored. */
-const FOR_GOOD = { cancel: (): void => undefined };
+const UNTIL_RESTORED = { cancel: (): void => undefined };
 
 export class Chaos {
   readonly #ports: ChaosPorts;
@@ -56,7 +56,7 @@ export class Chaos {
   /** Makes a role fail until restore(). */
   kill(role: PaxosRole): void {
     this.#down.get(role)?.cancel();
-    this.#down.set(role, FOR_GOOD);
+    this.#down.set(role, UNTIL_RESTORED);
     this.#drop(role, null);
   }
 
@@ -85,12 +85,12 @@ export class Chaos {
     this.#next = null;
     if (this.#stopped || this.#settings.failRate === 0) return;
     this.#next = this.#ports.clock.after(this.#settings.intervalMs, () => {
-      this.#throwDice();
+      this.#maybeKillRole();
       this.#schedule();
     });
   }
 
-  #throwDice(): void {
+  #maybeKillRole(): void {
     const { random } = this.#ports;
     if (random() >= this.#settings.failRate) return;
     const up = this.#settings.roles.filter((role) => !this.#down.has(role));

@@ -17,18 +17,18 @@ import {
   type Welcome,
 } from '@kvd/protocol';
 import { Replica, type ReplicaStatus, type Trace, type TransportHandler } from '@kvd/replica';
-import { checkTablesInChild, DURABILITY, isUnreadable, KvState, type OnWait } from '@kvd/store';
+import { checkTablesInChild, DURABILITY, isUnreadable, KvState, type DiskWaitListener } from '@kvd/store';
 import { ClientListener, DEFAULT_PEER_LIMITS, LogLimiter, PeerMesh } from '@kvd/transport';
-import { KeptLog, type OwnLog } from './archive/kept-log.js';
-import { keepInFile, LogReaders } from './archive/log-readers.js';
+import { ArchiveSpool, type LogSource } from './archive/archive-spool.js';
+import { persistLogReaders, LogReaders } from './archive/log-readers.js';
 import { type Fields, within } from './basics.js';
 import { Chaos, seededRandom } from './chaos.js';
 import { systemClock, type Timer } from './clock.js';
-import { EtcdDoor } from './etcd/etcd-door.js';
+import { EtcdListener } from './etcd/etcd-listener.js';
 import { badUsage, EXIT, type ExitCode } from './exit-codes.js';
 import { collectGarbage } from './garbage.js';
-import { type DaemonFacts, statusJson } from './http/admin-routes.js';
-import { admissionRules, type AdmissionRules } from './http/admission.js';
+import { type DaemonInfo, statusJson } from './http/admin-routes.js';
+import { originRules, type OriginRules } from './http/origin-check.js';
 import { bindPort } from './http/bind-port.js';
 import {
   DEFAULT_HTTP_LIMITS,
@@ -42,18 +42,18 @@ import { LogStreams } from './http/log-routes.js';
 import { connectionsFor, openFilesMax, watchOpenFiles } from './http/open-files.js';
 import { SlotRoutes } from './http/slot-routes.js';
 import { SnapshotStreams } from './http/snapshot-routes.js';
-import { StartDoor } from './http/start-door.js';
+import { StartupListener } from './http/startup-listener.js';
 import { WatchStreams } from './http/watch-routes.js';
 import { LiveHub } from './live/live-hub.js';
 import { DirectorySize, LoadMeter } from './live/load-meter.js';
 import { PastHour } from './live/past-hour.js';
-import { PeerFacts } from './live/peer-facts.js';
-import { SlotInquiry } from './live/slot-inquiry.js';
+import { PeerPoller } from './live/peer-poller.js';
+import { SlotTimesCollector } from './live/slot-times-collector.js';
 import { SlotReader } from './live/slot-reader.js';
 import { AgreedClock } from './agreed-clock.js';
 import { WallClock } from './live/wall-clock.js';
 import { WorkRecorder } from './live/work-recorder.js';
-import { Cuts } from './local/cuts.js';
+import { LinkFaults } from './local/link-faults.js';
 import { LocalCluster } from './local/local-cluster.js';
 import { type DaemonLog, traceTo } from './log/log.js';
 import { warnLoudly } from './log/warn.js';
@@ -65,26 +65,26 @@ import { SocketBytes } from './metrics/socket-bytes.js';
 import { Connections } from './network/connections.js';
 import { exposureOf, whyOnlyLocal, whyOpenToAll } from './network/exposure.js';
 import { isLoopback } from './network/loopback.js';
-import { Rival } from './network/joining.js';
+import { RivalClusterDetector } from './network/joining.js';
 import { welcomeOf } from './network/welcome.js';
 import { type HostPort, NO_ADDRESS, parseAddress, type PeerAddress } from './options/addresses.js';
 import type { EtcdOptions, KvdOptions } from './options/options.js';
 import { replicaOptions } from './replica-options.js';
 import { Requesters } from './requests/requesters.js';
-import { Door } from './rights/door.js';
+import { Authorizer } from './rights/authorizer.js';
 import { tokenOf } from './rights/identity.js';
 import { WHO_AM_I } from './rights/logins.js';
-import { answerOwner } from './rights/owner-requests.js';
+import { watchAdminRecovery } from './rights/admin-recovery.js';
 import { ReadLog } from './rights/read-log.js';
 import { type DataDirectory, openDataDirectory } from './storage/data-directory.js';
-import { DirectoryNotes } from './storage/directory-notes.js';
-import { DiskRoom } from './storage/disk-room.js';
+import { DirectoryMarkers } from './storage/directory-markers.js';
+import { DiskSpaceMonitor } from './storage/disk-space.js';
 import { ObservedLog, stateListener, type StorageObserver } from './storage/observed-storage.js';
 import { SlowLog } from './storage/slow-log.js';
 import { freeBytes, StorageGuard } from './storage/storage-guard.js';
-import { TableWatch } from './storage/table-watch.js';
+import { TableScrubber } from './storage/table-scrubber.js';
 import { Ticker } from './ticker.js';
-import { Certificates, type TlsFacts } from './tls/certificates.js';
+import { Certificates, type TlsStatus } from './tls/certificates.js';
 
 export interface DaemonPorts {
   readonly log: DaemonLog;
@@ -95,7 +95,7 @@ export interface DaemonPorts {
   /** Whether the replica is embedded in a host program, which needs no port to reach it. Default: false. */
   readonly isEmbedded?: boolean;
   /** Called with the reason while startup is waiting for the disk. */
-  readonly onWait?: OnWait;
+  readonly onWait?: DiskWaitListener;
 }
 
 export interface Daemon {
@@ -121,13 +121,13 @@ export interface Daemon {
 }
 
 /** The placeholder listen address of a replica that has no port. */
-const NOWHERE: HostPort = { host: '127.0.0.1', port: 0 };
+const NOT_LISTENING: HostPort = { host: '127.0.0.1', port: 0 };
 
 /** Evictions of unauthenticated connections are logged at most once in this interval. */
-const STRANGERS_LINE_MS = 10_000;
+const EVICTION_LOG_INTERVAL_MS = 10_000;
 /** Timeouts of the shutdown steps. */
-const HAND_OVER_MS = 2_000;
-const LAST_ANSWERS_MS = 500;
+const LEADERSHIP_TRANSFER_MS = 2_000;
+const DRAIN_MS = 500;
 const CLOSE_CONNECTIONS_MS = 1_000;
 const CLOSE_STORES_MS = 1_500;
 
@@ -141,10 +141,10 @@ export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Prom
   const trace = traceTo(ports.log.logger);
   const certificates = options.tls === null ? null : new Certificates(options.tls);
   await certificates?.loadRevocations();
-  const door = new StartDoor(options, certificates, trace, ports.onWait);
-  const opening = openDataDirectory(options, trace, certificates, door);
+  const startupListener = new StartupListener(options, certificates, trace, ports.onWait);
+  const opening = openDataDirectory(options, trace, certificates, startupListener);
   await opening.catch(() => undefined);
-  await door.close();
+  await startupListener.close();
   const directory = await opening;
   const where = options.listen ?? (directory.address === NO_ADDRESS ? null : parseAddress(directory.address));
   if (where === null && !ports.isEmbedded) {
@@ -167,7 +167,7 @@ class RunningDaemon implements Daemon {
   readonly #directory: DataDirectory;
   /** Null for a witness. */
   readonly #state: KvState | null;
-  readonly #notes: DirectoryNotes;
+  readonly #markers: DirectoryMarkers;
   readonly #trace: Trace;
   /** Null without TLS. */
   readonly #certificates: Certificates | null;
@@ -176,44 +176,44 @@ class RunningDaemon implements Daemon {
   readonly #mesh: PeerMesh;
   readonly #replica: Replica;
   readonly #requesters: Requesters;
-  readonly #door: Door;
+  readonly #authorizer: Authorizer;
 
   readonly #listener: ClientListener;
   readonly #chaos: Chaos;
   readonly #guard: StorageGuard;
-  readonly #room: DiskRoom;
+  readonly #diskSpace: DiskSpaceMonitor;
   /** Null for a witness, which keeps no state. */
-  readonly #tableWatch: TableWatch | null;
+  readonly #tableScrubber: TableScrubber | null;
   readonly #slowness: SlownessMeter;
   readonly #wallClock = new WallClock();
   readonly #load: LoadMeter;
   readonly #recorder: WorkRecorder;
   readonly #live: LiveHub;
-  readonly #slots: SlotInquiry;
+  readonly #slots: SlotTimesCollector;
   readonly #hour: PastHour;
-  readonly #peerFacts: PeerFacts;
+  readonly #peerPoller: PeerPoller;
   readonly #logReaders = new LogReaders(() => performance.now());
 
   /** Retains the log entries that archivers still need when they are offline for a long time. */
-  readonly #keptLog: KeptLog;
+  readonly #archiveSpool: ArchiveSpool;
   /** Periodic background tasks, canceled at shutdown. */
-  readonly #chores: Timer[] = [];
+  readonly #periodicTasks: Timer[] = [];
   readonly #loopLag = new LoopLag((seconds) => this.#metrics.loopLagged(seconds));
   readonly #metrics: Metrics;
   readonly #http: HttpServer;
   readonly #reads: ReadLog | null;
-  readonly #admission: AdmissionRules;
+  readonly #admission: OriginRules;
   readonly #connections: Connections;
 
   /** Null if the etcd API is disabled or not yet started. */
-  #etcd: EtcdDoor | null = null;
+  #etcd: EtcdListener | null = null;
   /** Null unless kvctl runs this replica. */
   readonly #slowLog: SlowLog | null;
   readonly #local: LocalRoutes | null;
   readonly #clientBytes = new SocketBytes();
   readonly #ticker: Ticker;
   /** Whether the disk was full at the last failure of the state store. Such a failure is not corruption. */
-  #stateLackedRoom = false;
+  #stateFailedOnFullDisk = false;
   #lastLeader = 0;
   #lastWelcome = '';
   #stopping: Promise<ExitCode> | null = null;
@@ -239,7 +239,7 @@ class RunningDaemon implements Daemon {
     this.ended = new Promise((resolve) => {
       this.#end = resolve;
     });
-    this.#notes = new DirectoryNotes(directory.opened, {
+    this.#markers = new DirectoryMarkers(directory.opened, {
       dataDirectory: options.dataDirectory,
       status: this.status,
       isStopping: () => this.#stopping !== null,
@@ -255,11 +255,11 @@ class RunningDaemon implements Daemon {
     const nowMs = (): number => this.#wallClock.nowMs();
     this.#recorder = new WorkRecorder(options.id, nowMs, () => this.#live.onSteps());
     this.#replica = this.#createReplica(options);
-    this.#keptLog = this.#createKeptLog(options);
+    this.#archiveSpool = this.#createArchiveSpool(options);
     // A witness has no log readers.
-    if (this.#state !== null) this.#replica.logReadFrom = () => this.#keptLog.logNeededFrom;
-    this.#peerFacts = this.#createPeerFacts(options.dataDirectory);
-    this.#slots = new SlotInquiry(this.#replica, this.#recorder.times, systemClock);
+    if (this.#state !== null) this.#replica.logReadFrom = () => this.#archiveSpool.logNeededFrom;
+    this.#peerPoller = this.#createPeerPoller(options.dataDirectory);
+    this.#slots = new SlotTimesCollector(this.#replica, this.#recorder.times, systemClock);
     this.#live = new LiveHub({
       replica: this.#replica,
       recorder: this.#recorder,
@@ -272,7 +272,7 @@ class RunningDaemon implements Daemon {
       }),
     });
     const meter = new RequestMeter(this.#replica);
-    this.#room = new DiskRoom(
+    this.#diskSpace = new DiskSpaceMonitor(
       options.dataDirectory,
       () => directory.opened.hasReserve(),
       directory.opened.repairs,
@@ -283,25 +283,20 @@ class RunningDaemon implements Daemon {
       nowMs,
       leadership: () => this.#recorder.leadership,
       tally: () => meter.tally,
-      disk: () => this.#room.disk,
-      isDiskFull: () => this.#room.lastBytes !== null,
+      disk: () => this.#diskSpace.disk,
+      isDiskFull: () => this.#diskSpace.lastBytes !== null,
     });
     const meters = [this.#slowness, this.#loopLag, this.#wallClock, this.#hour];
-    const agreed = new AgreedClock(() => this.#peerFacts.clockOffsetMs);
+    const agreed = new AgreedClock(() => this.#peerPoller.clockOffsetMs);
     this.#ticker = new Ticker(options.tickMs, this.#replica, meters, () => agreed.nowMs());
     const reads = options.logReads ? new ReadLog(trace, (token) => state.rights.nameOf(token)) : null;
     this.#reads = reads;
 
     const members = (): readonly string[] => this.status().members.map(({ address }) => address);
-    this.#admission = admissionRules(
-      options,
-      this.address,
-      members,
-      certificates === null ? 'http' : 'https',
-    );
+    this.#admission = originRules(options, this.address, members, certificates === null ? 'http' : 'https');
     this.#requesters = new Requesters(meter, reads);
     this.#connections = this.#createConnections(options);
-    this.#door = this.#createDoor();
+    this.#authorizer = this.#createAuthorizer();
 
     this.#listener = this.#createListener(meter);
     this.#chaos = new Chaos(options.chaos, {
@@ -313,14 +308,14 @@ class RunningDaemon implements Daemon {
     this.#guard = new StorageGuard({
       replica: this.#replica,
       setReserve: (held) => directory.opened.setReserve(held),
-      condemnLog: (reason) => this.#notes.condemnLog(reason),
+      condemnLog: (reason) => this.#markers.condemnLog(reason),
       freeBytes: () => freeBytes(options.dataDirectory),
-      lastBytes: () => this.#room.lastBytes,
+      lastBytes: () => this.#diskSpace.lastBytes,
       clock: systemClock,
       log: this.#log,
       giveUp: (reason) => this.#giveUp(reason),
     });
-    this.#tableWatch = this.#createTableWatch(options.dataDirectory);
+    this.#tableScrubber = this.#createTableScrubber(options.dataDirectory);
     this.#metrics = this.#createMetrics(options.id, meter);
     this.#local = this.#createLocal(options.id, localCluster);
     this.#http = this.#createHttp(options, reads);
@@ -337,7 +332,7 @@ class RunningDaemon implements Daemon {
   readonly #log: Trace['event'] = (level, event, fields) => this.#trace.event(level, event, fields);
 
   report(): Fields {
-    return statusJson(this.status(), this.#facts());
+    return statusJson(this.status(), this.#daemonInfo());
   }
 
   get optionsOfNextStart(): KvdOptions {
@@ -358,32 +353,34 @@ class RunningDaemon implements Daemon {
    */
   async run(where: HostPort | null): Promise<void> {
     try {
-      this.listening = where === null ? NOWHERE : await bindPort(this.#http, where, this.#trace);
+      this.listening = where === null ? NOT_LISTENING : await bindPort(this.#http, where, this.#trace);
       // Enable peer connections only after binding: if this machine is a clone of another and cannot bind the address,
       // it must not vote in place of the original.
       this.#mesh.isCutOff = false;
       if (this.#options.etcd !== null) this.#etcd = await this.#openEtcd(this.#options.etcd);
     } catch (error) {
-      await this.#takeApart();
+      await this.#shutDown();
       throw error;
     }
     const { dataDirectory } = this.#options;
     // These two must run before the log is first truncated.
-    this.#chores.push(keepInFile(this.#logReaders, join(dataDirectory, 'log-readers'), systemClock));
-    await this.#keptLog.start();
+    this.#periodicTasks.push(
+      persistLogReaders(this.#logReaders, join(dataDirectory, 'log-readers'), systemClock),
+    );
+    await this.#archiveSpool.start();
     this.#ticker.start();
-    this.#peerFacts.start();
-    this.#chores.push(
+    this.#peerPoller.start();
+    this.#periodicTasks.push(
       watchOpenFiles(systemClock, (fields) => this.#log('warn', 'open-files-run-out', fields)),
       collectGarbage(systemClock),
-      answerOwner(dataDirectory, this.#requesters.of(OWN_TOKEN), this.#trace),
+      watchAdminRecovery(dataDirectory, this.#requesters.of(OWN_TOKEN), this.#trace),
     );
     this.#connections.start(
       (token) => this.#replica.refusalOf(ANY_TOKEN, token)?.code !== 'KVD_UNAUTHENTICATED',
     );
     // A replica without a port is the only member, so it has no peers to wait for.
     if (where === null) this.#replica.campaign();
-    this.#notes.scrub(() => this.#tableWatch?.hurry());
+    this.#markers.scrub(() => this.#tableScrubber?.hurry());
     const exposure = this.#exposure();
     if (exposure !== '') this.#log('warn', 'exposed', { ...this.listening, reason: exposure });
     const reason = whyOpenToAll(dataDirectory);
@@ -395,7 +392,7 @@ class RunningDaemon implements Daemon {
   /** Warns when no other machine can reach this replica. */
   async #warnIfOnlyLocal(asked: HostPort): Promise<void> {
     const { id } = this.status();
-    const others = this.#firstPeers().filter((peer) => peer.id !== id);
+    const others = this.#seedPeers().filter((peer) => peer.id !== id);
     const reason = await whyOnlyLocal(asked, this.listening, others);
     if (reason === null || this.#stopping !== null) return;
     warnLoudly(this.#trace, 'only-local', { reason }, `replica ${id}: ${reason}`);
@@ -406,8 +403,8 @@ class RunningDaemon implements Daemon {
     return this.#stopping;
   }
 
-  #openEtcd(options: EtcdOptions): Promise<EtcdDoor> {
-    return EtcdDoor.open(options, {
+  #openEtcd(options: EtcdOptions): Promise<EtcdListener> {
+    return EtcdListener.open(options, {
       replica: this.#replica,
       requesters: this.#requesters,
       reads: this.#reads,
@@ -417,7 +414,7 @@ class RunningDaemon implements Daemon {
       state: this.#state,
       isDiskFull: () => this.#guard.isDiskFull,
       metrics: () => this.#metrics.text('etcd'),
-      door: this.#door,
+      door: this.#authorizer,
       admission: this.#admission,
       connections: this.#connections,
     });
@@ -434,13 +431,13 @@ class RunningDaemon implements Daemon {
     };
     const { opened, address } = this.#directory;
     const { identity, clusterId, foundingList: founding } = opened;
-    const rival = new Rival({
+    const rival = new RivalClusterDetector({
       status: this.status,
       certificates: this.#certificates,
       // The callback runs after the replica has stopped, when nothing writes to the directory anymore.
       giveWay: (cluster) =>
         void (this.#stopping ??= this.#stop(EXIT.removed, () => {
-          this.startsAgain = this.#notes.giveWay(cluster);
+          this.startsAgain = this.#markers.giveWay(cluster);
         })),
     });
     const mesh = new PeerMesh({
@@ -459,7 +456,7 @@ class RunningDaemon implements Daemon {
     });
     // These addresses are used until the replica learns a configuration.
     mesh.isCutOff = true;
-    mesh.setPeers(this.#firstPeers().map((peer) => dial.find(({ id }) => id === peer.id) ?? peer));
+    mesh.setPeers(this.#seedPeers().map((peer) => dial.find(({ id }) => id === peer.id) ?? peer));
     return mesh;
   }
 
@@ -519,25 +516,25 @@ class RunningDaemon implements Daemon {
       endOfTurn: (task) => void setImmediate(task),
       listeners: {
         onChange: () => this.#onChange(),
-        onCluster: (clusterId) => this.#notes.setCluster(clusterId),
+        onCluster: (clusterId) => this.#markers.setCluster(clusterId),
         onOwnerMessage: (from, topic, body) => this.#onOwnerMessage(from, topic, body),
         onStateWork: stateListener(observer),
         onStateRebuilt: (reason) => this.#onStateRebuilt(reason),
         onFailure: (failure) => {
-          if (failure.kind === 'state') this.#stateLackedRoom = this.#room.lastBytes !== null;
-          if (failure.kind === 'removed') return this.#notes.onRemoved(failure.slot);
+          if (failure.kind === 'state') this.#stateFailedOnFullDisk = this.#diskSpace.lastBytes !== null;
+          if (failure.kind === 'removed') return this.#markers.onRemoved(failure.slot);
           // Two processes ran on copies of the same directory and the other one is gone, so a restart helps.
           if (failure.kind === 'rolled-back') this.startsAgain = this.#mesh.whyMuted() !== '';
-          if (failure.kind === 'state' && isUnreadable(failure.error)) this.#tableWatch?.hurry();
+          if (failure.kind === 'state' && isUnreadable(failure.error)) this.#tableScrubber?.hurry();
           this.#guard.onFailure(failure);
         },
       },
     });
   }
 
-  #createPeerFacts(dataDirectory: string): PeerFacts {
+  #createPeerPoller(dataDirectory: string): PeerPoller {
     const sizes = ['state', 'values'].map((name) => new DirectorySize(join(dataDirectory, name)));
-    return new PeerFacts({
+    return new PeerPoller({
       peers: () =>
         this.#mesh
           .stats()
@@ -558,20 +555,20 @@ class RunningDaemon implements Daemon {
       this.#etcd?.onOwnerMessage(from, topic, body);
       this.#slots.onOwnerMessage(from, topic, body);
       this.#hour.onOwnerMessage(from, topic, body);
-      this.#peerFacts.onOwnerMessage(from, topic, body);
+      this.#peerPoller.onOwnerMessage(from, topic, body);
     } catch (error) {
       this.#log('warn', 'bad-message', { from, topic, reason: String(error) });
     }
   }
 
-  #createTableWatch(dataDirectory: string): TableWatch | null {
+  #createTableScrubber(dataDirectory: string): TableScrubber | null {
     if (this.#state === null) return null;
-    return new TableWatch({
+    return new TableScrubber({
       check: (signal) => checkTablesInChild(dataDirectory, signal),
       clock: systemClock,
       random: Math.random,
       log: this.#log,
-      onDamage: (error) => this.#notes.onStateDamage(error),
+      onDamage: (error) => this.#markers.onStateDamage(error),
     });
   }
 
@@ -587,10 +584,10 @@ class RunningDaemon implements Daemon {
       etcdBytes: () => this.#etcd?.bytes.totals(),
       slowMs: () => this.#replica.slowMs,
       recentLag: () => this.#loopLag.recent(),
-      room: () => this.#room.read(),
-      clockOffsetMs: () => this.#peerFacts.clockOffsetMs,
+      room: () => this.#diskSpace.read(),
+      clockOffsetMs: () => this.#peerPoller.clockOffsetMs,
       ...(state !== null && { keys: () => state.keys }),
-      ...(certificates !== null && { tls: () => this.#tlsFacts(certificates) }),
+      ...(certificates !== null && { tls: () => this.#tlsStatus(certificates) }),
     });
   }
 
@@ -604,11 +601,11 @@ class RunningDaemon implements Daemon {
       targets: {
         replica: this.#replica,
         requesters: this.#requesters,
-        door: this.#door,
+        door: this.#authorizer,
         requiresTls: this.#certificates?.acceptsPlain === false,
         reads,
         watches: new WatchStreams(this.#replica),
-        snapshots: new SnapshotStreams({ ...this.#ownLog(), wallMs: Date.now }),
+        snapshots: new SnapshotStreams({ ...this.#logSource(), wallMs: Date.now }),
         log: this.#createLogStreams(),
         slots: new SlotRoutes({
           status: this.status,
@@ -621,7 +618,7 @@ class RunningDaemon implements Daemon {
         live: new LiveStreams(this.#live, options.id, (token) => this.#refusalOfWatcher(token)),
         chaos: this.#chaos,
         metrics: this.#metrics,
-        facts: () => this.#facts(),
+        facts: () => this.#daemonInfo(),
       },
       upgrades,
       admission: this.#admission,
@@ -639,14 +636,14 @@ class RunningDaemon implements Daemon {
       replicaId: id,
       cluster: new LocalCluster(directory, systemClock),
       mesh: this.#mesh,
-      cuts: new Cuts(this.#mesh, systemClock),
+      cuts: new LinkFaults(this.#mesh, systemClock),
       log: this.#slowLog,
       chaos: this.#chaos,
       isReachable: () => !isLoopback(this.listening.host),
     });
   }
 
-  #ownLog(): OwnLog & { readonly state: KvState | null } {
+  #logSource(): LogSource & { readonly state: KvState | null } {
     const { status } = this;
     return {
       state: this.#state,
@@ -657,9 +654,9 @@ class RunningDaemon implements Daemon {
     };
   }
 
-  #createKeptLog({ dataDirectory, snapshotSlots }: KvdOptions): KeptLog {
-    return new KeptLog(join(dataDirectory, 'kept-log'), {
-      ...this.#ownLog(),
+  #createArchiveSpool({ dataDirectory, snapshotSlots }: KvdOptions): ArchiveSpool {
+    return new ArchiveSpool(join(dataDirectory, 'kept-log'), {
+      ...this.#logSource(),
       state: this.#state ?? { durable: { slot: 0, revision: 0, stateHash: '' } },
       readers: this.#logReaders,
       snapshotSlots,
@@ -672,8 +669,8 @@ class RunningDaemon implements Daemon {
 
   #createLogStreams(): LogStreams {
     return new LogStreams({
-      ...this.#ownLog(),
-      kept: this.#keptLog,
+      ...this.#logSource(),
+      kept: this.#archiveSpool,
       readers: this.#logReaders,
       ask: (request) => this.#requesters.of(OWN_TOKEN).request(request),
       refusalOf: (token) => this.#replica.refusalOf(BACKUP, token),
@@ -681,7 +678,7 @@ class RunningDaemon implements Daemon {
   }
 
   #createConnections({ etcd }: KvdOptions): Connections {
-    const limiter = new LogLimiter(STRANGERS_LINE_MS);
+    const limiter = new LogLimiter(EVICTION_LOG_INTERVAL_MS);
     const max = connectionsFor(openFilesMax(), etcd === null ? 1 : 2);
     if (max < DEFAULT_HTTP_LIMITS.connections) this.#log('warn', 'few-open-files', { connections: max });
     return new Connections(max, () => {
@@ -690,8 +687,8 @@ class RunningDaemon implements Daemon {
     });
   }
 
-  #createDoor(): Door {
-    return new Door({
+  #createAuthorizer(): Authorizer {
+    return new Authorizer({
       isWitness: this.#state === null,
       hasTls: this.#certificates !== null,
       isNew: this.#directory.opened.state.appliedThrough === 0,
@@ -706,44 +703,44 @@ class RunningDaemon implements Daemon {
    * Authorizes against the local state if there is one. Asking the leader would show up as a request in the live view.
    */
   #refusalOfWatcher(token: TokenId): Refusal | null | Promise<Refusal | null> {
-    return (this.#state === null ? this.#door : this.#replica).refusalOf(ADMIN, token);
+    return (this.#state === null ? this.#authorizer : this.#replica).refusalOf(ADMIN, token);
   }
 
   #exposure(): string {
-    const needsToken = this.status().needsToken || this.#door.isOn;
+    const needsToken = this.status().needsToken || this.#authorizer.isOn;
     const tls = this.#certificates?.settings ?? null;
     const bound = [this.listening, ...(this.#etcd === null ? [] : [this.#etcd.listening])];
     return bound.map((where) => exposureOf(where, tls, needsToken)).find((reason) => reason !== '') ?? '';
   }
 
-  #facts(): DaemonFacts {
+  #daemonInfo(): DaemonInfo {
     return {
       version: this.#version,
       uptimeMs: Math.round(performance.now() - this.#startedMs),
       failure: this.failure,
       stopping: this.#stopping !== null,
       exposure: this.#exposure(),
-      roomLeftBytes: this.#room.lastBytes,
+      roomLeftBytes: this.#diskSpace.lastBytes,
       twins: this.#mesh.twinReports,
-      repairs: this.#room.repairs,
-      logKeptFrom: this.#keptLog.first,
-      stateBytesOf: (id) => this.#peerFacts.stateBytesOf(id),
-      clockOffsetMs: this.#peerFacts.clockOffsetMs ?? 0,
+      repairs: this.#diskSpace.repairs,
+      logKeptFrom: this.#archiveSpool.first,
+      stateBytesOf: (id) => this.#peerPoller.stateBytesOf(id),
+      clockOffsetMs: this.#peerPoller.clockOffsetMs ?? 0,
       isLocal: this.#local !== null && isLoopback(this.listening.host),
-      tls: this.#certificates === null ? null : this.#tlsFacts(this.#certificates),
+      tls: this.#certificates === null ? null : this.#tlsStatus(this.#certificates),
     };
   }
 
-  #tlsFacts(certificates: Certificates): TlsFacts {
+  #tlsStatus(certificates: Certificates): TlsStatus {
     return { ...certificates.report(), plainConnections: this.#http.plainConnections };
   }
 
   #welcome(): Welcome {
-    return welcomeOf(this.status(), this.#firstPeers());
+    return welcomeOf(this.status(), this.#seedPeers());
   }
 
   /** The replicas to connect to, and to direct clients to, until the membership is known. */
-  #firstPeers(): readonly PeerAddress[] {
+  #seedPeers(): readonly PeerAddress[] {
     const { founding, contacts } = this.#directory;
     return [...new Map([...(founding ?? []), ...contacts].map((peer) => [peer.id, peer])).values()];
   }
@@ -758,7 +755,7 @@ class RunningDaemon implements Daemon {
       const { leader, why } = this.#recorder.leadership;
       this.#metrics.leaderChanged(leader === this.#options.id && !why.includes('handed over'));
       // Deferred, because this is called from within the replica.
-      setImmediate(() => this.#door.learn());
+      setImmediate(() => this.#authorizer.learn());
     }
     const text = JSON.stringify(welcome);
     if (text === this.#lastWelcome) return;
@@ -768,7 +765,7 @@ class RunningDaemon implements Daemon {
 
   #onStateRebuilt(reason: string): void {
     try {
-      if (!this.#stateLackedRoom) this.#room.repairs = this.#directory.opened.noteRebuilt(reason);
+      if (!this.#stateFailedOnFullDisk) this.#diskSpace.repairs = this.#directory.opened.noteRebuilt(reason);
     } catch (error) {
       this.#trace.event('warn', 'not-noted', { reason: String(error) });
     }
@@ -783,8 +780,8 @@ class RunningDaemon implements Daemon {
     });
   }
 
-  async #stop(exitCode: ExitCode, onSilent?: () => void): Promise<ExitCode> {
-    await this.#takeApart(onSilent);
+  async #stop(exitCode: ExitCode, onReplicaStopped?: () => void): Promise<ExitCode> {
+    await this.#shutDown(onReplicaStopped);
     this.#log('info', 'stopped', { exitCode });
     this.#end(exitCode);
     return exitCode;
@@ -792,23 +789,23 @@ class RunningDaemon implements Daemon {
 
   /**
    * Closes all components, from the ports down to the disk, so that none serves requests on behalf of a closed one.
-   * `onSilent` is called once the replica has stopped responding.
+   * `onReplicaStopped` is called once the replica has stopped responding.
    */
-  async #takeApart(onSilent?: () => void): Promise<void> {
+  async #shutDown(onReplicaStopped?: () => void): Promise<void> {
     this.#local?.stop();
     this.#chaos.stop();
     this.#guard.stop();
-    this.#tableWatch?.stop();
+    this.#tableScrubber?.stop();
     this.#certificates?.stop();
-    for (const chore of this.#chores) chore.cancel();
+    for (const chore of this.#periodicTasks) chore.cancel();
     // Do this before the replica stops, because it will soon reject all requests.
     this.#etcd?.retire();
-    await within(HAND_OVER_MS, new Promise<void>((resolve) => this.#replica.stop(resolve)));
-    onSilent?.();
+    await within(LEADERSHIP_TRANSFER_MS, new Promise<void>((resolve) => this.#replica.stop(resolve)));
+    onReplicaStopped?.();
     this.#live.stop();
-    this.#peerFacts.stop();
+    this.#peerPoller.stop();
 
-    await this.#keptLog.stop();
+    await this.#archiveSpool.stop();
 
     this.#connections.stop();
     this.#ticker.stop();
@@ -818,7 +815,7 @@ class RunningDaemon implements Daemon {
     // WebSockets count as connections of the server until the other end has closed them.
     await within(
       CLOSE_CONNECTIONS_MS,
-      Promise.all([this.#http.close(LAST_ANSWERS_MS), this.#etcd?.close(LAST_ANSWERS_MS)]),
+      Promise.all([this.#http.close(DRAIN_MS), this.#etcd?.close(DRAIN_MS)]),
     );
     await within(CLOSE_STORES_MS, this.#directory.opened.close());
     this.#metrics.close();

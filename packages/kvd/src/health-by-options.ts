@@ -7,7 +7,7 @@ import { parseCommandLine } from './options/options.js';
 
 const ANSWER_MS_MAX = 2_500;
 
-async function whereItListens(
+async function listenAddressOf(
   flags: readonly string[],
 ): Promise<{ readonly where: HostPort; readonly hasTls: boolean }> {
   const parsed = await parseCommandLine(flags, process.env, '');
@@ -19,11 +19,11 @@ async function whereItListens(
   return { where: { host, port: where.port }, hasTls: tls !== null };
 }
 
-export async function askKvd(
+export async function requestHealth(
   flags: readonly string[],
   path: string,
 ): Promise<{ readonly status: number; readonly text: string }> {
-  const { where, hasTls } = await whereItListens(flags);
+  const { where, hasTls } = await listenAddressOf(flags);
   // This checks the process on this machine, which an expired certificate does not make unhealthy.
   const tls = hasTls ? { rejectUnauthorized: false } : null;
   return httpGet(formatAddress(where), path, ANSWER_MS_MAX, tls);

@@ -8,11 +8,17 @@ import { EXIT, type ExitCode, StartError } from './exit-codes.js';
 import { createLog, type DaemonLog } from './log/log.js';
 import { type KvdOptions, parseCommandLine } from './options/options.js';
 import { requireReplicaPlatform } from './platform.js';
-import { buildVersion, exitOnFault, growHeapFreely, startOnceFree, STOP_DEADLINE_MS } from './program.js';
+import {
+  buildVersion,
+  exitOnFault,
+  growHeapFreely,
+  startWhenUnlocked,
+  STOP_DEADLINE_MS,
+} from './process-setup.js';
 import { EphemeralData } from './storage/ephemeral-data.js';
 
 /** Prints one line on stderr and exits. */
-function refuse(error: unknown): never {
+function exitWithError(error: unknown): never {
   const reason = messageOf(error);
   process.stderr.write(`kvd: ${reason}\n`);
   process.exit(error instanceof StartError ? error.exitCode : EXIT.internal);
@@ -78,7 +84,7 @@ async function run(options: KvdOptions, version: string): Promise<ExitCode> {
     const again = daemon.optionsOfNextStart;
     // Until the replica is running again, a signal exits the process immediately.
     daemon = null;
-    daemon = await startOnceFree(again, ports);
+    daemon = await startWhenUnlocked(again, ports);
     exitCode = await daemon.ended;
   }
   data?.remove();
@@ -94,6 +100,6 @@ process.stdout.on('error', () => undefined);
 process.stderr.on('error', () => undefined);
 
 const version = buildVersion();
-const parsed = await parseCommandLine(process.argv.slice(2), process.env, version).catch(refuse);
+const parsed = await parseCommandLine(process.argv.slice(2), process.env, version).catch(exitWithError);
 if (parsed.type === 'print') process.stdout.write(`${parsed.text}\n`);
-else process.exit(await run(parsed.options, version).catch(refuse));
+else process.exit(await run(parsed.options, version).catch(exitWithError));

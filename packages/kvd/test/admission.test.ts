@@ -3,12 +3,12 @@ import { once } from 'node:events';
 import { request as httpRequest } from 'node:http';
 import { hostname } from 'node:os';
 import { test } from 'tap';
-import { admissionRules, admit, type Visit } from '../src/http/admission.js';
+import { originRules, checkOrigin, type RequestOrigin } from '../src/http/origin-check.js';
 import { isLoopback } from '../src/network/loopback.js';
 import { call } from './http-call.js';
 import { serve } from './serve.js';
 
-const RULES = admissionRules(
+const RULES = originRules(
   {
     listen: { host: 'db1.internal.example', port: 15_000 },
     allowHosts: ['kvd.example.com'],
@@ -19,7 +19,7 @@ const RULES = admissionRules(
 );
 
 /** A program on the same machine. */
-const PROGRAM: Visit = {
+const PROGRAM: RequestOrigin = {
   method: 'PUT',
   path: '/v1/kv/a',
   overLoopback: true,
@@ -29,131 +29,144 @@ const PROGRAM: Visit = {
   wantedMethod: undefined,
 };
 
-const CASES: readonly (readonly [what: string, visit: Partial<Visit>, expected: string | RegExp])[] = [
-  ['a program', {}, 'taken'],
-  ['a program of HTTP/1.0 without Host', { host: undefined }, 'taken'],
-  ['an empty Host', { host: '' }, 'taken'],
-  ['localhost', { host: 'localhost:15000' }, 'taken'],
-  ['localhost with the dot of the root, in upper case', { host: 'LOCALHOST.:15000' }, 'taken'],
-  ['the name of a machine', { host: 'db7' }, 'taken'],
-  ['IPv6', { host: '[::1]:15000' }, 'taken'],
-  ['IPv6 without a port', { host: '[::ffff:127.0.0.1]' }, 'taken'],
-  ['another address, as behind a forwarded port', { host: '192.0.2.7:8080' }, 'taken'],
-  ['the address that it advertises', { host: 'db1.example.com:15000' }, 'taken'],
-  ['the same with a dot, in upper case and without a port', { host: 'DB1.Example.COM.' }, 'taken'],
-  ['the address that it listens on', { host: 'db1.internal.example:15000' }, 'taken'],
-  ['the name of this machine', { host: hostname() }, 'taken'],
-  ['a name of --allow-host, behind a proxy on this machine', { host: 'kvd.example.com' }, 'taken'],
+const CASES: readonly (readonly [what: string, visit: Partial<RequestOrigin>, expected: string | RegExp])[] =
+  [
+    ['a program', {}, 'taken'],
+    ['a program of HTTP/1.0 without Host', { host: undefined }, 'taken'],
+    ['an empty Host', { host: '' }, 'taken'],
+    ['localhost', { host: 'localhost:15000' }, 'taken'],
+    ['localhost with the dot of the root, in upper case', { host: 'LOCALHOST.:15000' }, 'taken'],
+    ['the name of a machine', { host: 'db7' }, 'taken'],
+    ['IPv6', { host: '[::1]:15000' }, 'taken'],
+    ['IPv6 without a port', { host: '[::ffff:127.0.0.1]' }, 'taken'],
+    ['another address, as behind a forwarded port', { host: '192.0.2.7:8080' }, 'taken'],
+    ['the address that it advertises', { host: 'db1.example.com:15000' }, 'taken'],
+    ['the same with a dot, in upper case and without a port', { host: 'DB1.Example.COM.' }, 'taken'],
+    ['the address that it listens on', { host: 'db1.internal.example:15000' }, 'taken'],
+    ['the name of this machine', { host: hostname() }, 'taken'],
+    ['a name of --allow-host, behind a proxy on this machine', { host: 'kvd.example.com' }, 'taken'],
 
-  ['a name that was made to lead here', { host: 'evil.example:15000' }, /--allow-host evil\.example$/],
-  ['the same, reading', { method: 'GET', host: 'evil.example:15000' }, /--allow-host evil\.example$/],
-  ['the same, with a dot and in upper case', { host: 'EVIL.example.:15000' }, /--allow-host evil\.example$/],
-  ['a name below one of its own', { host: 'x.kvd.example.com' }, /--allow-host x\.kvd/],
-  [
-    'a name that begins like an address',
-    { host: '127.0.0.1.evil.example' },
-    /--allow-host 127\.0\.0\.1\.evil/,
-  ],
-  ['a name below localhost', { host: 'localhost.evil.example' }, /--allow-host/],
-  ['no host', { host: 'a b' }, /"a b" is not a host/],
-  ['an address and a name', { host: '127.0.0.1@evil.example' }, /is not a host/],
-  ['a program at /client', { method: 'GET', path: '/client', host: 'evil.example' }, /--allow-host/],
-  ['a peer through a tunnel', { method: 'GET', path: '/peer', host: 'tunnel.example' }, 'taken'],
-  ['a supervisor', { method: 'GET', path: '/livez', host: 'health.example' }, 'taken'],
-  ['a probe', { method: 'GET', path: '/readyz', host: 'health.example' }, 'taken'],
-  ['a probe from elsewhere', { path: '/readyz', overLoopback: false, host: '10.0.0.7:15000' }, 'taken'],
-  ['any name from another machine', { overLoopback: false, host: 'db.corp.example:15000' }, 'taken'],
+    ['a name that was made to lead here', { host: 'evil.example:15000' }, /--allow-host evil\.example$/],
+    ['the same, reading', { method: 'GET', host: 'evil.example:15000' }, /--allow-host evil\.example$/],
+    [
+      'the same, with a dot and in upper case',
+      { host: 'EVIL.example.:15000' },
+      /--allow-host evil\.example$/,
+    ],
+    ['a name below one of its own', { host: 'x.kvd.example.com' }, /--allow-host x\.kvd/],
+    [
+      'a name that begins like an address',
+      { host: '127.0.0.1.evil.example' },
+      /--allow-host 127\.0\.0\.1\.evil/,
+    ],
+    ['a name below localhost', { host: 'localhost.evil.example' }, /--allow-host/],
+    ['no host', { host: 'a b' }, /"a b" is not a host/],
+    ['an address and a name', { host: '127.0.0.1@evil.example' }, /is not a host/],
+    ['a program at /client', { method: 'GET', path: '/client', host: 'evil.example' }, /--allow-host/],
+    ['a peer through a tunnel', { method: 'GET', path: '/peer', host: 'tunnel.example' }, 'taken'],
+    ['a supervisor', { method: 'GET', path: '/livez', host: 'health.example' }, 'taken'],
+    ['a probe', { method: 'GET', path: '/readyz', host: 'health.example' }, 'taken'],
+    ['a probe from elsewhere', { path: '/readyz', overLoopback: false, host: '10.0.0.7:15000' }, 'taken'],
+    ['any name from another machine', { overLoopback: false, host: 'db.corp.example:15000' }, 'taken'],
 
-  ['a page of this replica', { origin: 'http://127.0.0.1:15000', site: 'same-origin' }, 'taken'],
-  ['the same in a browser without Sec-Fetch-Site', { origin: 'http://127.0.0.1:15000' }, 'taken'],
-  ['the same, reading', { method: 'GET', site: 'same-origin' }, 'taken'],
-  ['an address that a person types', { method: 'GET', site: 'none' }, 'taken'],
-  ['a page at [::1]', { host: '[::1]:15000', origin: 'http://[::1]:15000' }, 'taken'],
-  ['a page behind a proxy with TLS', { host: 'kvd.example.com', origin: 'https://kvd.example.com' }, 'taken'],
-  ['the same, with the port', { host: 'kvd.example.com:443', origin: 'https://kvd.example.com' }, 'taken'],
-  ['a proxy that changes Host', { origin: 'https://kvd.example.com', site: 'same-origin' }, 'taken'],
+    ['a page of this replica', { origin: 'http://127.0.0.1:15000', site: 'same-origin' }, 'taken'],
+    ['the same in a browser without Sec-Fetch-Site', { origin: 'http://127.0.0.1:15000' }, 'taken'],
+    ['the same, reading', { method: 'GET', site: 'same-origin' }, 'taken'],
+    ['an address that a person types', { method: 'GET', site: 'none' }, 'taken'],
+    ['a page at [::1]', { host: '[::1]:15000', origin: 'http://[::1]:15000' }, 'taken'],
+    [
+      'a page behind a proxy with TLS',
+      { host: 'kvd.example.com', origin: 'https://kvd.example.com' },
+      'taken',
+    ],
+    ['the same, with the port', { host: 'kvd.example.com:443', origin: 'https://kvd.example.com' }, 'taken'],
+    ['a proxy that changes Host', { origin: 'https://kvd.example.com', site: 'same-origin' }, 'taken'],
 
-  [
-    'a page of another site',
-    { origin: 'https://evil.example', site: 'cross-site' },
-    /--allow-origin https:\/\/evil/,
-  ],
-  [
-    'the same in an older browser',
-    { origin: 'https://evil.example' },
-    /--allow-origin https:\/\/evil\.example$/,
-  ],
-  ['the same, from elsewhere', { overLoopback: false, origin: 'https://evil.example' }, /--allow-origin/],
-  [
-    'another port of this machine',
-    { origin: 'http://127.0.0.1:3000', site: 'same-site' },
-    /127\.0\.0\.1:3000$/,
-  ],
-  [
-    'another name of this machine',
-    { origin: 'http://localhost:15000' },
-    /--allow-origin http:\/\/localhost:15000$/,
-  ],
-  [
-    'the default port of this machine',
-    { origin: 'http://127.0.0.1' },
-    /--allow-origin http:\/\/127\.0\.0\.1$/,
-  ],
-  ['a file, or a frame in a sandbox', { origin: 'null' }, /did not serve/],
-  ['the same with Sec-Fetch-Site', { origin: 'null', site: 'cross-site' }, /did not serve/],
-  ['an empty origin', { origin: '' }, /did not serve/],
-  ['two origins', { origin: 'http://127.0.0.1:15000, http://a.example' }, /did not serve/],
-  ['an image or a link', { method: 'GET', site: 'cross-site' }, /type the address/],
-  ['a page of the same site', { method: 'GET', site: 'same-site' }, /type the address/],
-  ['a site of a kind to come', { method: 'GET', site: 'near' }, /did not serve/],
-  [
-    'an extension',
-    { origin: 'chrome-extension://abc', site: 'none' },
-    /--allow-origin chrome-extension:\/\/abc$/,
-  ],
-  ['a page without Host', { host: undefined, origin: 'http://127.0.0.1:15000' }, /--allow-origin/],
-  ['a page at /peer', { path: '/peer', origin: 'http://evil.example', host: 'evil.example' }, /--allow-host/],
-  ['a page at /client', { path: '/client', origin: 'http://evil.example' }, /--allow-origin/],
-  ['a page that looks for replicas', { path: '/livez', origin: 'http://evil.example' }, /--allow-origin/],
-  ['a page whose name leads here', { host: 'evil.example', origin: 'http://evil.example' }, /--allow-host/],
+    [
+      'a page of another site',
+      { origin: 'https://evil.example', site: 'cross-site' },
+      /--allow-origin https:\/\/evil/,
+    ],
+    [
+      'the same in an older browser',
+      { origin: 'https://evil.example' },
+      /--allow-origin https:\/\/evil\.example$/,
+    ],
+    ['the same, from elsewhere', { overLoopback: false, origin: 'https://evil.example' }, /--allow-origin/],
+    [
+      'another port of this machine',
+      { origin: 'http://127.0.0.1:3000', site: 'same-site' },
+      /127\.0\.0\.1:3000$/,
+    ],
+    [
+      'another name of this machine',
+      { origin: 'http://localhost:15000' },
+      /--allow-origin http:\/\/localhost:15000$/,
+    ],
+    [
+      'the default port of this machine',
+      { origin: 'http://127.0.0.1' },
+      /--allow-origin http:\/\/127\.0\.0\.1$/,
+    ],
+    ['a file, or a frame in a sandbox', { origin: 'null' }, /did not serve/],
+    ['the same with Sec-Fetch-Site', { origin: 'null', site: 'cross-site' }, /did not serve/],
+    ['an empty origin', { origin: '' }, /did not serve/],
+    ['two origins', { origin: 'http://127.0.0.1:15000, http://a.example' }, /did not serve/],
+    ['an image or a link', { method: 'GET', site: 'cross-site' }, /type the address/],
+    ['a page of the same site', { method: 'GET', site: 'same-site' }, /type the address/],
+    ['a site of a kind to come', { method: 'GET', site: 'near' }, /did not serve/],
+    [
+      'an extension',
+      { origin: 'chrome-extension://abc', site: 'none' },
+      /--allow-origin chrome-extension:\/\/abc$/,
+    ],
+    ['a page without Host', { host: undefined, origin: 'http://127.0.0.1:15000' }, /--allow-origin/],
+    [
+      'a page at /peer',
+      { path: '/peer', origin: 'http://evil.example', host: 'evil.example' },
+      /--allow-host/,
+    ],
+    ['a page at /client', { path: '/client', origin: 'http://evil.example' }, /--allow-origin/],
+    ['a page that looks for replicas', { path: '/livez', origin: 'http://evil.example' }, /--allow-origin/],
+    ['a page whose name leads here', { host: 'evil.example', origin: 'http://evil.example' }, /--allow-host/],
 
-  ['a page of another member', { origin: 'http://db2.example.com:15000', site: 'same-site' }, 'shared'],
-  [
-    'the same over TLS, which the members lack',
-    { origin: 'https://db2.example.com:15000' },
-    /--allow-origin/,
-  ],
-  ['another port of its host', { origin: 'http://db2.example.com:15001' }, /--allow-origin/],
-  ['a member on this machine by its other name', { origin: 'http://localhost:15002' }, 'shared'],
-  [
-    'a preflight of a member',
-    { method: 'OPTIONS', origin: 'http://127.0.0.1:15002', wantedMethod: 'PUT' },
-    'preflight',
-  ],
+    ['a page of another member', { origin: 'http://db2.example.com:15000', site: 'same-site' }, 'shared'],
+    [
+      'the same over TLS, which the members lack',
+      { origin: 'https://db2.example.com:15000' },
+      /--allow-origin/,
+    ],
+    ['another port of its host', { origin: 'http://db2.example.com:15001' }, /--allow-origin/],
+    ['a member on this machine by its other name', { origin: 'http://localhost:15002' }, 'shared'],
+    [
+      'a preflight of a member',
+      { method: 'OPTIONS', origin: 'http://127.0.0.1:15002', wantedMethod: 'PUT' },
+      'preflight',
+    ],
 
-  ['a page of --allow-origin', { origin: 'https://app.example.com', site: 'cross-site' }, 'shared'],
-  ['another port of its host', { origin: 'https://app.example.com:8443' }, /--allow-origin/],
-  ['its host without TLS', { origin: 'http://app.example.com' }, /--allow-origin/],
-  [
-    'its preflight',
-    { method: 'OPTIONS', origin: 'https://app.example.com', wantedMethod: 'PUT' },
-    'preflight',
-  ],
-  [
-    'a preflight of others',
-    { method: 'OPTIONS', origin: 'https://a.example', wantedMethod: 'PUT' },
-    /--allow-or/,
-  ],
-  [
-    'its page at a name that leads here',
-    { host: 'a.example', origin: 'https://app.example.com' },
-    /--allow-host/,
-  ],
-];
+    ['a page of --allow-origin', { origin: 'https://app.example.com', site: 'cross-site' }, 'shared'],
+    ['another port of its host', { origin: 'https://app.example.com:8443' }, /--allow-origin/],
+    ['its host without TLS', { origin: 'http://app.example.com' }, /--allow-origin/],
+    [
+      'its preflight',
+      { method: 'OPTIONS', origin: 'https://app.example.com', wantedMethod: 'PUT' },
+      'preflight',
+    ],
+    [
+      'a preflight of others',
+      { method: 'OPTIONS', origin: 'https://a.example', wantedMethod: 'PUT' },
+      /--allow-or/,
+    ],
+    [
+      'its page at a name that leads here',
+      { host: 'a.example', origin: 'https://app.example.com' },
+      /--allow-host/,
+    ],
+  ];
 
 test('who is taken', async (t) => {
   for (const [what, visit, expected] of CASES) {
-    const admission = admit({ ...PROGRAM, ...visit }, RULES);
+    const admission = checkOrigin({ ...PROGRAM, ...visit }, RULES);
     if (typeof expected === 'string') t.equal(admission.type, expected, what);
     else t.match(admission, { type: 'refused', message: expected }, what);
   }

@@ -3,20 +3,21 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { type AddressInfo, connect } from 'node:net';
 import { test } from 'tap';
-import { Gate, readBody } from '../src/http/body.js';
-import { answerTo, jsonAnswer, sendAnswer } from '../src/http/respond.js';
+import { ConcurrencyGate, readBody } from '../src/http/body.js';
+import { exceptionResponse, jsonResponse, sendResponse } from '../src/http/respond.js';
 import { call } from './http-call.js';
 
 const KIB = 1024;
 
 test('large bodies that do not end leave room for small ones, and for those of other tokens', async (t) => {
-  const largeBodies = new Gate(1_000 * KIB, 100, 'too many bodies');
+  const largeBodies = new ConcurrencyGate(1_000 * KIB, 100, 'too many bodies');
   let arrived = 0;
   const server = createServer((request, response) => {
     request.on('data', () => (arrived += 1));
     readBody(request, response, 1_000 * KIB, false, largeBodies).then(
-      (body) => sendAnswer(request, response, jsonAnswer(200, { length: body.length, last: body.at(-1) })),
-      (error: unknown) => sendAnswer(request, response, answerTo(error)),
+      (body) =>
+        sendResponse(request, response, jsonResponse(200, { length: body.length, last: body.at(-1) })),
+      (error: unknown) => sendResponse(request, response, exceptionResponse(error)),
     );
   });
   server.listen(0, '127.0.0.1');

@@ -1,12 +1,12 @@
 /** Links that are cut on purpose mend by themselves. */
 import { test } from 'tap';
-import { Cuts } from '../src/local/cuts.js';
+import { LinkFaults } from '../src/local/link-faults.js';
 import { FakeClock } from './fake-clock.js';
 
 test('each link mends after its own time', async (t) => {
   const clock = new FakeClock();
   const mesh = { cutPeers: new Set<number>() as ReadonlySet<number> };
-  const cuts = new Cuts(mesh, clock);
+  const cuts = new LinkFaults(mesh, clock);
   const cut = () => [...mesh.cutPeers].sort((a, b) => a - b);
   cuts.cut([2, 3], 30);
   clock.pass(20);

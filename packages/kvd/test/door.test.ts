@@ -1,7 +1,7 @@
 /** Who may use what a replica answers by itself, also when its state is behind or it has none. */
 import { ADMIN, ANY_TOKEN, type AuthReport, type Refusal, type Response } from '@kvd/protocol';
 import { test } from 'tap';
-import { Door } from '../src/rights/door.js';
+import { Authorizer } from '../src/rights/authorizer.js';
 
 const OFF: AuthReport = { enabled: false, name: '', admin: false, tokens: [] };
 const ON: AuthReport = { ...OFF, enabled: true };
@@ -17,8 +17,8 @@ interface World {
   isStuck?: boolean;
 }
 
-function doorOf(isWitness: boolean, world: World, isNewWithTls = false): Door {
-  return new Door({
+function doorOf(isWitness: boolean, world: World, isNewWithTls = false): Authorizer {
+  return new Authorizer({
     isWitness,
     isNew: isNewWithTls,
     hasTls: isNewWithTls,
@@ -111,7 +111,7 @@ test('a new replica with TLS lets nobody in until it knows whether rights are on
 
 test('any number of strangers ask the leader little', async (t) => {
   let asked = 0;
-  const door = new Door({
+  const door = new Authorizer({
     isWitness: false,
     isNew: false,
     hasTls: true,
@@ -135,7 +135,7 @@ test('any number of strangers ask the leader little', async (t) => {
 
 test('invented tokens leave room for the questions about tokens that are known', async (t) => {
   const waiting: (() => void)[] = [];
-  const door = new Door({
+  const door = new Authorizer({
     isWitness: false,
     isNew: false,
     hasTls: true,

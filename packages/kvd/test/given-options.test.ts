@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { test } from 'tap';
-import { asGiven, readGivenOptions } from '../src/embed/given-options.js';
+import { flagsToCamelCase, readGivenOptions } from '../src/embed/given-options.js';
 import { OPTION_NAMES, OPTION_TABLE, type OptionSpec } from '../src/options/option-table.js';
 
 /** For options whose text is more than a number or a path. */
@@ -30,7 +30,7 @@ test('a program can give every option of kvd, in camelCase', async (t) => {
     // Some are refused without another one, and then named as the program does.
     const refusal = await reading.then(
       () => '',
-      (error: Error) => asGiven(error.message),
+      (error: Error) => flagsToCamelCase(error.message),
     );
     t.match(refusal, /^$| needs |^a cluster cannot be founded like this|must not be above/, name);
     t.notMatch(refusal, /--|no option/, name);
@@ -61,7 +61,9 @@ test('a wrong option is refused, and the message names it as the program does', 
     [{ data, listen: 15000 }, /^listen must be HOST:PORT: not 15000/],
   ];
   for (const [options, message] of wrong) {
-    const refusal = await readGivenOptions({ ...options }).catch((error: Error) => asGiven(error.message));
+    const refusal = await readGivenOptions({ ...options }).catch((error: Error) =>
+      flagsToCamelCase(error.message),
+    );
     t.match(refusal, message);
   }
 });

@@ -13,7 +13,7 @@ import { test, type Test } from 'tap';
 import { FakeReplica } from './fake-replica.js';
 import { freePorts } from '../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon.js';
-import { answerTo, sendAnswer } from '../src/http/respond.js';
+import { exceptionResponse, sendResponse } from '../src/http/respond.js';
 import { WatchStreams } from '../src/http/watch-routes.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { call } from './http-call.js';
@@ -60,7 +60,7 @@ async function serve(t: Test, streamsMax?: number) {
         new Call(request, response, false, requester, '', (request.url ?? '').split('?')[1] ?? ''),
       );
     } catch (error) {
-      sendAnswer(request, response, answerTo(error));
+      sendResponse(request, response, exceptionResponse(error));
     }
   });
   server.listen(0, '127.0.0.1');

@@ -7,7 +7,7 @@ import { pino } from 'pino';
 import { test, type Test } from 'tap';
 import { freePorts } from '../../../test/support/ports.js';
 import { type Daemon, type DaemonPorts, startDaemon } from '../src/daemon.js';
-import { findCluster, Rival } from '../src/network/joining.js';
+import { findCluster, RivalClusterDetector } from '../src/network/joining.js';
 import { FakeReplica } from './fake-replica.js';
 import { optionsFrom, ports, untilReady } from './daemons.js';
 
@@ -80,7 +80,7 @@ test('a replica gives way only to a cluster that leads without it, and only if i
   const givesWay = async (answer: object, own: readonly object[] = [MEMBER]): Promise<boolean> => {
     let isTold = false;
     const status = new FakeReplica().status();
-    const rival = new Rival({
+    const rival = new RivalClusterDetector({
       status: () => ({ ...status, id: 1, members: own as typeof status.members }),
       certificates: null,
       giveWay: () => (isTold = true),

@@ -4,7 +4,7 @@ import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { type Test, test } from 'tap';
 import { until } from '../../../test/support/kvd-process.js';
-import { KeptLog } from '../src/archive/kept-log.js';
+import { ArchiveSpool } from '../src/archive/archive-spool.js';
 import { LogReaders } from '../src/archive/log-readers.js';
 import { FakeClock } from './fake-clock.js';
 
@@ -19,7 +19,7 @@ class Scene {
   slot = 100;
   cutThrough = 0;
   freeBytes = GIB;
-  kept: KeptLog;
+  kept: ArchiveSpool;
 
   constructor(t: Test) {
     this.folder = path.join(t.testdir({}), 'kept-log');
@@ -27,7 +27,7 @@ class Scene {
     t.teardown(() => this.kept.stop());
   }
 
-  #create(): KeptLog {
+  #create(): ArchiveSpool {
     const batch = {
       ballot: { counter: 1, replicaId: 1, incarnation: '' },
       clusterMs: 1,
@@ -36,7 +36,7 @@ class Scene {
     };
     const slot = (): number => this.slot;
     const value = { type: 'batch', bytes: encodeBatch(batch) } as const;
-    return new KeptLog(this.folder, {
+    return new ArchiveSpool(this.folder, {
       state: {
         get durable() {
           return { slot: slot(), revision: slot(), stateHash: 'h' };

@@ -8,7 +8,7 @@ import { freePorts } from '../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon.js';
 import { LiveStreams } from '../src/http/live-routes.js';
 import { LiveHub } from '../src/live/live-hub.js';
-import { onOneClock } from '../src/live/one-clock.js';
+import { alignTimelines } from '../src/live/align-timelines.js';
 import { SlotReader } from '../src/live/slot-reader.js';
 import { SlotTimes } from '../src/live/slot-times.js';
 import { AgreedClock } from '../src/agreed-clock.js';
@@ -255,7 +255,7 @@ const SEVEN = [{ slot: 7, ballot: '2.1' }];
 
 /** The joined times of both replicas, by the names of the steps. */
 async function together(led: typeof LED | object, followed: typeof FOLLOWED | object) {
-  const answers = await onOneClock(SEVEN, [
+  const answers = await alignTimelines(SEVEN, [
     { id: 1, times: [{ ...LED, ...led }], votes: [[2]] },
     { id: 2, times: [{ ...FOLLOWED, ...followed }], votes: [null] },
   ]);

@@ -1,7 +1,7 @@
 /** Logins at several replicas that share a state. */
 import { decodeCommand, type Password, type Request, type Response, tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
-import { readProof } from '../src/rights/login-proofs.js';
+import { verifyLoginToken } from '../src/rights/login-tokens.js';
 import { Logins, type LoginState } from '../src/rights/logins.js';
 
 const sender = { address: '127.0.0.1', connection: {}, whenGone: () => () => undefined } as const;
@@ -45,7 +45,7 @@ test('a login is good at every replica, and the state tells nobody how to make o
   const changed = `${proof?.slice(0, -3)}AAA`;
   t.equal(await other.idOf(changed), tokenIdOf(changed), 'the id of nobody');
   t.equal(
-    readProof(proof ?? '', state.loginKeys.subarray(32)),
+    verifyLoginToken(proof ?? '', state.loginKeys.subarray(32)),
     null,
     'only its own key shows that it is good',
   );

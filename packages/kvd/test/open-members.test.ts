@@ -2,7 +2,7 @@
 import path from 'node:path';
 import { test } from 'tap';
 import { TestAuthority } from '../../../test/support/certificates.js';
-import { openMembers } from '../src/rights/open-members.js';
+import { insecureMembers } from '../src/rights/insecure-members.js';
 import { Certificates } from '../src/tls/certificates.js';
 import { serve } from './serve.js';
 
@@ -15,10 +15,10 @@ test('a member is open if it takes connections without TLS, or cannot be asked',
     ports.push((await serve(t, {}, null, undefined, certificates)).port);
   }
   const members = [...ports, 1].map((port, index) => ({ id: index + 1, address: `127.0.0.1:${port}` }));
-  t.match(await openMembers(members, () => false), [
+  t.match(await insecureMembers(members, () => false), [
     /^replica 2 .* takes connections without TLS$/,
     /^replica 3 .* takes connections without TLS$/,
     /^replica 4 .* does not answer/,
   ]);
-  t.same(await openMembers(members), [], 'on one machine there are no strangers on the way');
+  t.same(await insecureMembers(members), [], 'on one machine there are no strangers on the way');
 });

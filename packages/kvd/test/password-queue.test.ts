@@ -2,7 +2,7 @@
 import { EventEmitter } from 'node:events';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'tap';
-import { networkOf, PasswordQueue, type Sender } from '../src/passwords/password-queue.js';
+import { networkOf, PasswordQueue, type PasswordClient } from '../src/passwords/password-queue.js';
 import type { Task } from '../src/passwords/password-thread.js';
 
 /** A thread that answers when the test says so. */
@@ -22,7 +22,7 @@ function start(): { readonly queue: PasswordQueue; readonly thread: SlowThread }
   return { thread, queue: new PasswordQueue(() => thread as unknown as Worker) };
 }
 
-const from = (address: string, connection: object = {}): Sender => ({
+const from = (address: string, connection: object = {}): PasswordClient => ({
   address,
   connection,
   whenGone: () => undefined,

@@ -1,17 +1,21 @@
 /** What a replica remembers of the last hour, and of what went wrong. */
 import { test } from 'tap';
-import { PastHour, PastProblems, type Plight } from '../src/live/past-hour.js';
-import { Hour } from '../src/metrics/hour.js';
-import type { Tally } from '../src/metrics/request-meter.js';
+import { PastHour, PastProblems, type ProblemSnapshot } from '../src/live/past-hour.js';
+import { HourStats } from '../src/metrics/hour.js';
+import type { RequestCounts } from '../src/metrics/request-meter.js';
 
-const WELL: Plight = { leader: 1, why: '', silent: [], hasFullDisk: false, hasSlowDisk: false };
+const WELL: ProblemSnapshot = { leader: 1, why: '', silent: [], hasFullDisk: false, hasSlowDisk: false };
 
 test('a replica remembers its requests of an hour, and its disk for longer', async (t) => {
   const tally = { changes: 0, reads: 0, failed: 0, boundsMs: [1, 10], times: [0, 0, 0] };
   let nowMs = 1_800_000_000_000;
   let freeBytes = 100;
-  const read = (): Tally => ({ ...tally, times: [...tally.times] });
-  const hour = new Hour({ nowMs: () => nowMs, tally: read, disk: () => ({ freeBytes, totalBytes: 200 }) });
+  const read = (): RequestCounts => ({ ...tally, times: [...tally.times] });
+  const hour = new HourStats({
+    nowMs: () => nowMs,
+    tally: read,
+    disk: () => ({ freeBytes, totalBytes: 200 }),
+  });
   for (let minute = 0; minute < 180; minute += 1)
     for (let quarter = 0; quarter < 4; quarter += 1) {
       tally.changes += minute;

@@ -3,8 +3,8 @@ import type { PeerStats } from '@kvd/transport';
 import type { Test } from 'tap';
 import { Chaos } from '../src/chaos.js';
 import { systemClock } from '../src/clock.js';
-import type { DaemonFacts } from '../src/http/admin-routes.js';
-import type { AdmissionRules } from '../src/http/admission.js';
+import type { DaemonInfo } from '../src/http/admin-routes.js';
+import type { OriginRules } from '../src/http/origin-check.js';
 import { DEFAULT_HTTP_LIMITS, type HttpLimits, HttpServer } from '../src/http/http-server.js';
 import { LiveStreams } from '../src/http/live-routes.js';
 import { LogReaders } from '../src/archive/log-readers.js';
@@ -13,7 +13,7 @@ import { SlotRoutes } from '../src/http/slot-routes.js';
 import { type SnapshotPorts, SnapshotStreams } from '../src/http/snapshot-routes.js';
 import { WatchStreams } from '../src/http/watch-routes.js';
 import { LiveHub } from '../src/live/live-hub.js';
-import { SlotInquiry } from '../src/live/slot-inquiry.js';
+import { SlotTimesCollector } from '../src/live/slot-times-collector.js';
 import { SlotReader } from '../src/live/slot-reader.js';
 import { WorkRecorder } from '../src/live/work-recorder.js';
 import { LoopLag } from '../src/metrics/loop-lag.js';
@@ -52,7 +52,7 @@ export async function serve(
   t: Test,
   limits: Partial<HttpLimits> = {},
   state: SnapshotPorts['state'] = null,
-  admission: AdmissionRules = { hosts: new Set(), origins: new Set() },
+  admission: OriginRules = { hosts: new Set(), origins: new Set() },
   certificates: Certificates | null = null,
 ): Promise<Served> {
   const replica = new FakeReplica();
@@ -82,7 +82,7 @@ export async function serve(
     slowMs: () => replica.slowMs,
     recentLag: () => new LoopLag().recent(),
   });
-  const allFacts = (): DaemonFacts => ({ version: '1.2.3', uptimeMs: 5, exposure: '', ...facts });
+  const allFacts = (): DaemonInfo => ({ version: '1.2.3', uptimeMs: 5, exposure: '', ...facts });
   const recorder = new WorkRecorder(
     1,
     () => 7,
@@ -124,7 +124,7 @@ export async function serve(
         slots: new SlotRoutes({
           status: () => replica.status(),
           times: recorder.times,
-          inquiry: new SlotInquiry(replica, recorder.times, systemClock),
+          inquiry: new SlotTimesCollector(replica, recorder.times, systemClock),
           reader: new SlotReader({ read: (_from, _through, _bytes, done) => done(null, []) }, recorder.times),
         }),
         hour: { json: () => Promise.resolve({ replicas: [] }) },

@@ -1,6 +1,6 @@
 import { StoreError } from '@kvd/store';
 import { test } from 'tap';
-import { DiskRoom } from '../src/storage/disk-room.js';
+import { DiskSpaceMonitor } from '../src/storage/disk-space.js';
 import { StorageGuard } from '../src/storage/storage-guard.js';
 import { FakeClock } from './fake-clock.js';
 import { FakeReplica } from './fake-replica.js';
@@ -148,7 +148,7 @@ test('a reserve without room is tried again later, and a stopped guard does noth
 
 test('the room on the disk is told as the last room only while the reserve is used', (t) => {
   let hasReserve = true;
-  const room = new DiskRoom(t.testdir({ file: 'x' }), () => hasReserve);
+  const room = new DiskSpaceMonitor(t.testdir({ file: 'x' }), () => hasReserve);
   const { disk, livesOnReserve } = room.read();
   if (disk === null) throw new Error('the file system says how large it is');
   t.ok(disk.totalBytes >= disk.freeBytes && disk.freeBytes > 0);
@@ -157,7 +157,7 @@ test('the room on the disk is told as the last room only while the reserve is us
   hasReserve = false;
   t.equal(room.read().livesOnReserve, true);
   t.ok((room.lastBytes ?? 0) > 0);
-  t.equal(new DiskRoom('/nowhere', () => true).read().disk, null);
+  t.equal(new DiskSpaceMonitor('/nowhere', () => true).read().disk, null);
   t.end();
 });
 

@@ -1,7 +1,7 @@
 /** Tests the daily check of the tables with a clock that the test moves. */
 import { test } from 'tap';
 import { StoreError } from '@kvd/store';
-import { TableWatch } from '../src/storage/table-watch.js';
+import { TableScrubber } from '../src/storage/table-scrubber.js';
 import { FakeClock } from './fake-clock.js';
 
 const HOUR_MS = 3_600_000;
@@ -10,7 +10,7 @@ function watchOf(outcomes: readonly (StoreError | null)[]) {
   const clock = new FakeClock();
   const happened: string[] = [];
   const left = [...outcomes];
-  const watch = new TableWatch({
+  const watch = new TableScrubber({
     async check(signal) {
       happened.push('check');
       const failure = left.shift() ?? null;

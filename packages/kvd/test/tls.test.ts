@@ -9,7 +9,7 @@ import { StartError } from '../src/exit-codes.js';
 import { Certificates } from '../src/tls/certificates.js';
 import {
   expiryOf,
-  faultsOf,
+  certificateProblemsOf,
   parseCredentials,
   type TlsPaths,
   whyNotOfReplica,
@@ -35,7 +35,7 @@ test('what others hold against a certificate', (t) => {
   const nowMs = Date.now();
   // Later than any certificate that was made for the call. Making one takes seconds on a busy machine.
   const kinds = (paths: TlsPaths, host: string, atMs = Date.now() + 1_000): readonly string[] =>
-    faultsOf(credentialsOf(paths), host, atMs).map(({ kind }) => kind);
+    certificateProblemsOf(credentialsOf(paths), host, atMs).map(({ kind }) => kind);
   for (const host of ['db1.example', 'DB1.example', '10.0.0.1', '::1'])
     t.strictSame(kinds({ ca, ...good }, host), [], host);
   t.strictSame(kinds({ ca, ...good }, 'db1'), ['host'], 'the subject names no host');

@@ -1,6 +1,6 @@
 /** Tests that each turn of the event loop continues only one of all long answers. */
 import { test } from 'tap';
-import { turnOfLongAnswers } from '../src/http/turns.js';
+import { yieldToOtherStreams } from '../src/http/stream-scheduler.js';
 
 test('one long answer continues in each turn, in the order of asking', async (t) => {
   let turn = 0;
@@ -14,7 +14,7 @@ test('one long answer continues in each turn, in the order of asking', async (t)
   await Promise.all(
     [1, 2, 3].map(async (answer) => {
       for (let piece = 0; piece < 4; piece += 1) {
-        await turnOfLongAnswers();
+        await yieldToOtherStreams();
         went.push([answer, turn]);
       }
     }),

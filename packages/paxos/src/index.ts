@@ -8,7 +8,7 @@ export * from './membership.js';
 export type * from './messages.js';
 export * from './node.js';
 export { type Envelope, type FetchRequest, withoutRole } from './outbox.js';
-export { Patience } from './patience.js';
+export { RetransmitTimer } from './retransmit-timer.js';
 export type * from './read-rounds.js';
 export type * from './ready.js';
 export { RULES, type Rules } from './rules.js';

@@ -49,7 +49,7 @@ export class Leadership {
   /** The members on which something is waiting for the next chosen slot. */
   private readonly awaiting = new Set<ReplicaId>();
   /** The last slot that was announced to all members as chosen. */
-  private toldThrough: Slot = 0;
+  private notifiedThrough: Slot = 0;
   private ticksSinceHeartbeat = 0;
   private ticksSinceQuorum = 0;
   /** The members that have responded at this ballot since a quorum last did. */
@@ -300,7 +300,7 @@ export class Leadership {
     this.promises.forgetThrough(slot);
     this.inFlight.set(slot, { value, votes: new Map(), waitedTicks: 0, sentInRound: this.reads.round });
     this.sendAccept(this.peers(), slot, value);
-    this.toldThrough = this.chosenThrough;
+    this.notifiedThrough = this.chosenThrough;
     this.acceptMyself(slot, value);
   }
 
@@ -314,14 +314,14 @@ export class Leadership {
   }
 
   get owesNotice(): boolean {
-    return this.awaiting.size > 0 && this.toldThrough < this.chosenThrough;
+    return this.awaiting.size > 0 && this.notifiedThrough < this.chosenThrough;
   }
 
   /** Sends chosenThrough to the waiting members. The others learn it from the next message. */
   tellAwaiting(): void {
     if (!this.owesNotice) return;
     const { ballot, chosenThrough } = this;
-    this.toldThrough = chosenThrough;
+    this.notifiedThrough = chosenThrough;
     const to = this.peers().filter((id) => this.awaiting.has(id));
     this.context.out.sendNow(to, { type: 'notice', ballot, chosenThrough });
   }
@@ -342,7 +342,7 @@ export class Leadership {
       digest,
     };
     out.sendNow(this.peers(), heartbeat);
-    this.toldThrough = this.chosenThrough;
+    this.notifiedThrough = this.chosenThrough;
     if (acceptor?.hasNoHigherPromise(heartbeat)) this.onHeartbeatAnswer(this.self, this.ballot, round);
   }
 
@@ -387,13 +387,13 @@ export class Leadership {
    * link carries nothing else.
    */
   private resend(): void {
-    const patience = this.context.options.timing.heartbeatTicks * 2;
+    const resendTicks = this.context.options.timing.heartbeatTicks * 2;
     const members = [this.self.replicaId, ...this.peers()];
     let count = 0;
     for (const [slot, flight] of this.inFlight) {
       const lost = members.filter((id) => !flight.votes.has(id) && this.hasReceived(id, flight.sentInRound));
       flight.waitedTicks = lost.length === 0 ? 0 : flight.waitedTicks + 1;
-      if (flight.waitedTicks < patience) continue;
+      if (flight.waitedTicks < resendTicks) continue;
       if (++count > RESEND_SLOTS) break;
       flight.waitedTicks = 0;
       flight.sentInRound = this.reads.round;

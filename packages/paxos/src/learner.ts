@@ -9,7 +9,7 @@ import type { Acceptor } from './acceptor.js';
 import { sameBallot, ZERO_BALLOT as ZERO } from './ballot.js';
 import type { ConfigurationHistory } from './configuration.js';
 import type { Outbox } from './outbox.js';
-import { Patience } from './patience.js';
+import { RetransmitTimer } from './retransmit-timer.js';
 import { RULES, type Rules } from './rules.js';
 import type {
   Ballot,
@@ -29,7 +29,7 @@ interface KnownValue {
 }
 
 /** Ticks after which an unanswered fetch is retried with another peer. The timeout grows if responses take longer. */
-const FETCH_PATIENCE_TICKS = 10;
+const FETCH_TIMEOUT_TICKS = 10;
 const FETCH_SLOTS = 512;
 
 export class Learner {
@@ -38,9 +38,10 @@ export class Learner {
   private readonly known = new Map<Slot, KnownValue>();
   /** The chosenThrough that each peer has reported. */
   private readonly peers = new Map<ReplicaId, Slot>();
-  private fetching: { readonly from: ReplicaId; readonly patience: Patience; unsent: boolean } | null = null;
+  private fetching: { readonly from: ReplicaId; readonly patience: RetransmitTimer; unsent: boolean } | null =
+    null;
   /** One retransmit timer per peer, so that a dead peer does not lengthen the timeout for the others. */
-  private readonly patience = new Map<ReplicaId, Patience>();
+  private readonly patience = new Map<ReplicaId, RetransmitTimer>();
   /** Our chosenThrough at the time a peer reported that it had truncated the slots after it. */
   private cutOffAt: Slot | null = null;
 
@@ -162,7 +163,7 @@ export class Learner {
     // Backpressure: wait until enough of the entries fetched earlier are written, so that memory stays bounded when the
     // disk is slow.
     if (this.fetching || this.out.waitingEntries > FETCH_SLOTS) return;
-    const patience = this.patience.get(from) ?? new Patience(FETCH_PATIENCE_TICKS);
+    const patience = this.patience.get(from) ?? new RetransmitTimer(FETCH_TIMEOUT_TICKS);
     this.patience.set(from, patience);
     patience.begin();
     this.fetching = { from, patience, unsent: false };

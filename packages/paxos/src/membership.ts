@@ -11,7 +11,7 @@ import { levelOf, phase1Size, phase2Size, votersOf } from './configuration.js';
 import type { Configuration, ConfigurationAt, Member, ReplicaId } from './types.js';
 
 /** The failures that a configuration tolerates, no matter which members fail. */
-export interface Survives {
+export interface FaultTolerance {
   readonly voters: number;
   readonly acceptQuorum: number;
   readonly prepareQuorum: number;
@@ -60,7 +60,7 @@ export function whyImpossible(configuration: Configuration): string {
  * no larger. The same number of disks may be lost: a value is on the disks of a phase-2 quorum, and the remaining
  * voters are a phase-1 quorum, which intersects it.
  */
-export function survives(configuration: Configuration): Survives {
+export function survives(configuration: Configuration): FaultTolerance {
   const voters = votersOf(configuration).length;
   const acceptQuorum = phase2Size(configuration);
   const prepareQuorum = phase1Size(configuration);
@@ -82,7 +82,7 @@ export function without(members: readonly Member[], ...ids: readonly ReplicaId[]
  * The members without this one. A learner that was to replace it no longer replaces any member, because a later member
  * with the same id would be a different one.
  */
-export function withoutLeaver(members: readonly Member[], id: ReplicaId): Member[] {
+export function withoutRemovedMember(members: readonly Member[], id: ReplicaId): Member[] {
   return without(members, id).map((member) => {
     if (member.replaces !== id) return member;
     const { replaces: _, ...rest } = member;
@@ -103,5 +103,5 @@ export function withMember(members: readonly Member[], member: Member): Member[]
 /** The members after promoting the learner to its target role and removing the member that it replaces. */
 export function promoted(members: readonly Member[], learner: Member): Member[] {
   const { replicaId, incarnation, address, promoteTo: role = 'voter', replaces = 0 } = learner;
-  return withMember(withoutLeaver(members, replaces), { replicaId, incarnation, address, role });
+  return withMember(withoutRemovedMember(members, replaces), { replicaId, incarnation, address, role });
 }

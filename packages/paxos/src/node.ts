@@ -50,7 +50,7 @@ export class PaxosNode {
   private proposer: Proposer | null;
   private persisting = false;
   private marker: MarkerNumber;
-  private lonelyTicks = 0;
+  private leaderlessTicks = 0;
 
   constructor(
     private readonly options: NodeOptions,
@@ -89,14 +89,14 @@ export class PaxosNode {
     }
     this.dispatch(input);
     this.proposer?.pump();
-    this.hearOurselves();
+    this.deliverSelfMessages();
   }
 
   /**
    * Delivers messages addressed to this replica like those from peers. They include our own votes, once those are on
    * disk. (S1)
    */
-  private hearOurselves(): void {
+  private deliverSelfMessages(): void {
     for (;;) {
       const messages = this.out.takeToSelf(!this.persisting);
       if (messages.length === 0) return;
@@ -113,7 +113,7 @@ export class PaxosNode {
     invariant(this.proposer !== null && this.canPropose, 'S3', 'proposed without leading');
     const slot = this.proposer.propose(value);
     this.proposer.pump();
-    this.hearOurselves();
+    this.deliverSelfMessages();
     return slot;
   }
 
@@ -364,17 +364,17 @@ export class PaxosNode {
     this.context.learner?.tick();
     if (this.proposer) this.proposer.tick();
     else this.election.tick();
-    this.pollWhileLonely();
+    this.pollWhileLeaderless();
   }
 
   /**
    * Without a leader, no messages announce which slots are chosen. This polls a random replica, so that a replica that
    * lost its disk still catches up.
    */
-  private pollWhileLonely(): void {
-    this.lonelyTicks = this.election.leader === 0 ? this.lonelyTicks + 1 : 0;
-    if (this.lonelyTicks < this.options.timing.electionTicks) return;
-    this.lonelyTicks = 0;
+  private pollWhileLeaderless(): void {
+    this.leaderlessTicks = this.election.leader === 0 ? this.leaderlessTicks + 1 : 0;
+    if (this.leaderlessTicks < this.options.timing.electionTicks) return;
+    this.leaderlessTicks = 0;
     const peers = this.everybody();
     const peer = peers[Math.floor(this.options.random() * peers.length)];
     if (peer !== undefined) this.context.learner?.fetchFrom(peer);

@@ -47,7 +47,7 @@ export class Outbox {
   /** Own votes whose write has not begun. */
   private ownVotes: Message[] = [];
   /** Own votes whose write is in flight. */
-  private ownVotesUnderWay: Message[] = [];
+  private ownVotesInFlight: Message[] = [];
 
   /** @param self the replica that this outbox belongs to; if omitted, no message is delivered locally */
   constructor(private readonly self: ReplicaId = 0) {}
@@ -139,15 +139,15 @@ export class Outbox {
       ...(this.installedThrough !== null && { installedThrough: this.installedThrough }),
     };
     this.clearPersist();
-    this.ownVotesUnderWay = this.ownVotes;
+    this.ownVotesInFlight = this.ownVotes;
     this.ownVotes = [];
     return persist;
   }
 
   /** The write of the last takePersist() is on disk, and with it the state that our own votes assert. */
   onPersisted(): void {
-    this.toSelf.push(...this.ownVotesUnderWay);
-    this.ownVotesUnderWay = [];
+    this.toSelf.push(...this.ownVotesInFlight);
+    this.ownVotesInFlight = [];
   }
 
   /**
@@ -211,7 +211,7 @@ export class Outbox {
   private dropOwnVotes(): void {
     this.toSelf = [];
     this.ownVotes = [];
-    this.ownVotesUnderWay = [];
+    this.ownVotesInFlight = [];
   }
 
   dropProposer(): void {

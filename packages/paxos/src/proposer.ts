@@ -10,7 +10,7 @@ import { isPhase1Quorum, isVoterOf } from './configuration.js';
 import type { Context } from './context.js';
 import { Leadership } from './leadership.js';
 import type { ProbeAnswer, PromiseMessage } from './messages.js';
-import { Patience } from './patience.js';
+import { RetransmitTimer } from './retransmit-timer.js';
 import { PromiseSet } from './safe-value.js';
 import type { Ballot, Identity, Incarnation, ReplicaId, Slot, Value } from './types.js';
 
@@ -38,10 +38,10 @@ export class Proposer {
   private highestSeen: Ballot = ZERO_BALLOT;
   private attempts = 0;
   /** The retransmit timer for the prepares of this attempt, whose promises may take a long time to arrive. */
-  private patience: Patience;
+  private patience: RetransmitTimer;
 
   constructor(private readonly context: Context) {
-    this.patience = new Patience(context.options.timing.heartbeatTicks);
+    this.patience = new RetransmitTimer(context.options.timing.heartbeatTicks);
   }
 
   get leadership(): Leadership | null {
@@ -70,7 +70,7 @@ export class Proposer {
 
   tick(): void {
     const { election } = this.context;
-    if (this.state.phase !== 'idle' && !this.mayLead) this.stepAside();
+    if (this.state.phase !== 'idle' && !this.mayLead) this.stepDown();
     if (this.state.phase === 'leading') {
       if (!this.state.leadership.tick()) this.retreat();
       return;
@@ -124,7 +124,7 @@ export class Proposer {
     const fromSlot = learner.chosenThrough + 1;
     const promises = new PromiseSet(fromSlot, this.context.rules);
     this.state = { phase: 'preparing', ballot, fromSlot, promises, onDisk: false };
-    this.patience = new Patience(this.context.options.timing.heartbeatTicks);
+    this.patience = new RetransmitTimer(this.context.options.timing.heartbeatTicks);
     acceptor.onPrepare(this.self.replicaId, { type: 'prepare', ballot, fromSlot });
     out.sendAfterPersist(this.peers(), { type: 'prepare', ballot, fromSlot });
   }
@@ -146,7 +146,7 @@ export class Proposer {
       if (from.replicaId !== this.self.replicaId) this.patience.answered();
     }
     if (from.replicaId === this.self.replicaId && state.phase === 'preparing') state.onDisk = true;
-    if (next !== null) this.askPage(from.replicaId, ballot, next);
+    if (next !== null) this.requestPage(from.replicaId, ballot, next);
   }
 
   /** A large message is being received from a peer. It may be the promise, or a message queued ahead of it. */
@@ -200,7 +200,7 @@ export class Proposer {
   /**
    * This replica is no longer a voter. It transfers leadership, so that the others do not have to wait for a timeout.
    */
-  private stepAside(): void {
+  private stepDown(): void {
     if (this.leadership && this.context.learner) this.transferTo(null);
     else this.retreat();
   }
@@ -261,11 +261,11 @@ export class Proposer {
   private prepareAgain(state: Extract<ProposerState, { phase: 'preparing' }>): void {
     if (!state.onDisk || !this.patience.tick()) return;
     for (const id of this.peers()) {
-      if (!state.promises.isComplete(id)) this.askPage(id, state.ballot, state.promises.wantedFrom(id));
+      if (!state.promises.isComplete(id)) this.requestPage(id, state.ballot, state.promises.wantedFrom(id));
     }
   }
 
-  private askPage(id: ReplicaId, ballot: Ballot, fromSlot: Slot): void {
+  private requestPage(id: ReplicaId, ballot: Ballot, fromSlot: Slot): void {
     const { acceptor, out } = this.context;
     if (id !== this.self.replicaId) out.sendNow([id], { type: 'prepare', ballot, fromSlot });
     else acceptor?.onPrepare(id, { type: 'prepare', ballot, fromSlot });

@@ -6,7 +6,7 @@ import type { PromiseMessage } from './messages.js';
 import { RULES, type Rules } from './rules.js';
 import type { Identity, Incarnation, LogEntry, ReplicaId, Slot } from './types.js';
 
-interface PromiseOf {
+interface PromiseProgress {
   readonly incarnation: Incarnation;
   /** Pages through this slot have arrived; Infinity after the last one. */
   covered: number;
@@ -22,7 +22,7 @@ interface PromiseOf {
 export class PromiseSet {
   /** The highest chosenThrough reported. In slots through it, a proposer learns and never proposes. (S3) */
   chosenThrough: Slot = 0;
-  private readonly promises = new Map<ReplicaId, PromiseOf>();
+  private readonly promises = new Map<ReplicaId, PromiseProgress>();
   private readonly complete = new Map<ReplicaId, Incarnation>();
   private readonly highest = new Map<Slot, LogEntry>();
 

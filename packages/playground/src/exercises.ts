@@ -2,7 +2,7 @@
  * The playground's exercises: the Paxos rules that a player can disable, ordered from easy to hard. Each is named after
  * a planted bug from the simulator's own tests.
  */
-import { type Parts, PLANTED_BUGS } from '@kvd/sim';
+import { type ReplicaOverrides, PLANTED_BUGS } from '@kvd/sim';
 
 export interface Exercise {
   /** The rule that is disabled. */
@@ -107,7 +107,7 @@ export const EXERCISES: Readonly<Record<string, Exercise>> = {
 };
 
 /** @throws Error if the name is not that of an exercise */
-export function bugOf(name: string): Parts {
+export function bugOf(name: string): ReplicaOverrides {
   const bug = name === '' ? {} : PLANTED_BUGS.find((each) => each.name === name && name in EXERCISES);
   if (bug === undefined) throw new Error(`there is no rule '${name}' to break`);
   return bug;

@@ -15,8 +15,8 @@
 import type { Moment, Step } from '@kvd/console';
 import { decodeServerFrame, encodeCommand, encodeRequest, NO_ORIGIN, type Response } from '@kvd/protocol';
 import { decodePeerFrame } from '@kvd/replica';
-import { type Host, lessonPlan, type Parts, ShownDisks, valueText, World, wrap } from '@kvd/sim';
-import { type Letter, sayingOf } from './messages.js';
+import { type Host, lessonPlan, type ReplicaOverrides, ShownDisks, valueText, World, wrap } from '@kvd/sim';
+import { type InFlightMessage, describeMessage } from './messages.js';
 
 /** Virtual time that passes after each move: long enough for disk writes, far too short for a timeout. */
 const MOVE_MS = 1;
@@ -25,7 +25,7 @@ const START_MS = 50;
 /** The maximum duration of a wait, long enough for an election. */
 const WAIT_MS = 1_500;
 const STEPS_MAX = 300;
-const UNSEEN = /heartbeat|answer|report|probe/;
+const HIDDEN_MESSAGE_TYPES = /heartbeat|answer|report|probe/;
 const COLOURS = ['blue', 'green', 'orange'];
 const KEY = Buffer.from('colour');
 
@@ -33,7 +33,7 @@ const KEY = Buffer.from('colour');
 export interface View extends Pick<Moment, 'replicas' | 'chosen'> {
   /** Sentences that describe the move and its effects. */
   readonly told: readonly string[];
-  readonly letters: readonly Letter[];
+  readonly letters: readonly InFlightMessage[];
   readonly clients: readonly string[];
   /** The replicas whose disks are stalled. */
   readonly stalled: readonly number[];
@@ -44,7 +44,7 @@ export interface View extends Pick<Moment, 'replicas' | 'chosen'> {
   readonly steps: readonly Step[];
 }
 
-interface Flying extends Letter {
+interface DeliverableMessage extends InFlightMessage {
   isHeld: boolean;
   readonly arrive: () => void;
 }
@@ -61,12 +61,12 @@ export class Game {
   /** The pending writes of each stalled disk. */
   readonly #stalled = new Map<number, (() => void)[]>();
   readonly #clients: string[] = [];
-  #letters: Flying[] = [];
-  #told: string[] = [];
+  #inFlight: DeliverableMessage[] = [];
+  #narration: string[] = [];
   #puts = 0;
   #lastId = 0;
   /** The latest put that was acknowledged to its client. */
-  #done = { revision: 0, value: '' };
+  #lastAcknowledgedPut = { revision: 0, value: '' };
   #verdict: string | null = null;
   #showsHeartbeats = false;
   #isSettling = false;
@@ -74,9 +74,9 @@ export class Game {
   readonly #steps: Step[] = [];
   #stepsSeen = 0;
 
-  private constructor(replicas: number, bug: Parts) {
+  private constructor(replicas: number, bug: ReplicaOverrides) {
     this.#disks = new ShownDisks(replicas);
-    const parts: Parts = {
+    const parts: ReplicaOverrides = {
       ...bug,
       log: (log, owner) => {
         this.#disks.observe(log, owner.identity.incarnation);
@@ -98,7 +98,7 @@ export class Game {
   }
 
   /** Starts a cluster with replica 1 as the leader. */
-  static async open(replicas: number, bug: Parts = {}): Promise<Game> {
+  static async open(replicas: number, bug: ReplicaOverrides = {}): Promise<Game> {
     const game = new Game(replicas, bug);
     const { hosts, clock, network } = game.world;
     for (const host of hosts) clock.after(0, () => host.start());
@@ -113,8 +113,8 @@ export class Game {
         game.#intercepts(from as Host, to as Host, bytes) || send(from, to, bytes, isAhead),
     );
     game.#stepsSeen = game.#recorded.length;
-    game.#told = ['Replica 1 leads. Let a client put something.'];
-    game.#look();
+    game.#narration = ['Replica 1 leads. Let a client put something.'];
+    game.#captureView();
     return game;
   }
 
@@ -123,12 +123,12 @@ export class Game {
   }
 
   async play(move: string): Promise<View> {
-    this.#told = [];
+    this.#narration = [];
     const [verb = '', ...words] = move.split('.');
     const sentence = (await this.#act(verb, words)) ?? `“${move}” is not possible here.`;
     await this.#run(MOVE_MS);
-    this.#told.unshift(sentence);
-    return this.#look();
+    this.#narration.unshift(sentence);
+    return this.#captureView();
   }
 
   /** Returns a description of what was done, or undefined if the move is not possible. */
@@ -143,27 +143,27 @@ export class Game {
     const [type, from, to, skipped = 0] = words;
     const letter =
       verb === 'next'
-        ? this.#letters.find(({ isHeld }) => !isHeld)
-        : this.#letters.filter((each) => nameOf(each) === `${type}.${from}.${to}`)[Number(skipped)];
-    if (letter !== undefined) return this.#decide(letter, verb);
+        ? this.#inFlight.find(({ isHeld }) => !isHeld)
+        : this.#inFlight.filter((each) => nameOf(each) === `${type}.${from}.${to}`)[Number(skipped)];
+    if (letter !== undefined) return this.#actOnMessage(letter, verb);
     if (verb !== 'wait' && verb !== 'next') return undefined;
     const [{ nowMs }, lastId] = [this.world.clock, this.#lastId];
     await this.#run(WAIT_MS, () => this.#lastId > lastId);
     return `${Math.round(this.world.clock.nowMs - nowMs)} ms pass.`;
   }
 
-  #decide(letter: Flying, verb: string): string | undefined {
+  #actOnMessage(letter: DeliverableMessage, verb: string): string | undefined {
     const what = `“${letter.says}” from replica ${letter.from}`;
     if (verb === 'hold') {
       letter.isHeld = !letter.isHeld;
       return `${what} ${letter.isHeld ? 'is held back' : 'travels on'}.`;
     }
     if (verb === 'double') {
-      this.#letters.push({ ...letter, id: ++this.#lastId });
+      this.#inFlight.push({ ...letter, id: ++this.#lastId });
       return `${what} is on its way twice.`;
     }
     if (!['pass', 'next', 'drop'].includes(verb)) return undefined;
-    this.#letters = this.#letters.filter((each) => each !== letter);
+    this.#inFlight = this.#inFlight.filter((each) => each !== letter);
     if (verb === 'drop') return `${what} is lost.`;
     letter.arrive();
     return `Replica ${letter.to} gets ${what}.`;
@@ -178,7 +178,7 @@ export class Game {
       host.heldDown = 1;
       this.#paused.delete(host.id);
       this.#stalled.delete(host.id);
-      this.#letters = this.#letters.filter(({ to }) => to !== host.id);
+      this.#inFlight = this.#inFlight.filter(({ to }) => to !== host.id);
       return verb === 'kill'
         ? `${who} is killed. Only its disk is left.`
         : `${who} dies, and its disk is wiped.`;
@@ -191,7 +191,7 @@ export class Game {
       await this.#run(START_MS);
       return `${who} starts with what is on its disk.`;
     }
-    if (verb === 'put' || verb === 'get') return this.#ask(host.id, verb);
+    if (verb === 'put' || verb === 'get') return this.#sendClientRequest(host.id, verb);
     if (verb === 'stand') {
       host.deliver(() => host.replica?.campaign());
       return `${who} is told to stand for election.`;
@@ -212,16 +212,16 @@ export class Game {
     if (a === b || this.world.hosts[b - 1] === undefined) return undefined;
     if (this.#cuts.delete(linkOf(a, b))) return `The link between ${a} and ${b} is mended.`;
     this.#cuts.add(linkOf(a, b));
-    this.#letters = this.#letters.filter(({ from, to }) => linkOf(from, to) !== linkOf(a, b));
+    this.#inFlight = this.#inFlight.filter(({ from, to }) => linkOf(from, to) !== linkOf(a, b));
     return `The link between ${a} and ${b} is cut.`;
   }
 
-  #ask(replica: number, verb: 'put' | 'get'): string {
+  #sendClientRequest(replica: number, verb: 'put' | 'get'): string {
     const id = this.#clients.length;
     const round = Math.floor(this.#puts / COLOURS.length);
     const value = verb === 'get' ? '' : `${COLOURS[this.#puts++ % COLOURS.length]}${round ? round + 1 : ''}`;
-    const wish = `replica ${replica} ${verb === 'get' ? 'for the colour' : `to store ${value}`}`;
-    const before = this.#done;
+    const description = `replica ${replica} ${verb === 'get' ? 'for the colour' : `to store ${value}`}`;
+    const before = this.#lastAcknowledgedPut;
     const onResponse = (_: number, response: Response): void => {
       let answer = 'that nobody knows';
       if (response.type === 'entry') {
@@ -230,9 +230,10 @@ export class Game {
           this.#verdict ??= `A client heard ${answer}, although ${before.value} was stored before it asked.`;
       } else if (response.type === 'result' && response.result.type === 'put') {
         answer = 'that it is stored';
-        if (response.result.revision > this.#done.revision) this.#done = { ...response.result, value };
+        if (response.result.revision > this.#lastAcknowledgedPut.revision)
+          this.#lastAcknowledgedPut = { ...response.result, value };
       }
-      this.#told.push((this.#clients[id] = `The client that asked ${wish} hears ${answer}.`));
+      this.#narration.push((this.#clients[id] = `The client that asked ${description} hears ${answer}.`));
     };
     const handlers = { onResponse, onWelcome: () => undefined, onWatchMessage: () => undefined };
     const client = { id, slowMs: 0, onFrame: (frame: Uint8Array) => decodeServerFrame(frame, handlers) };
@@ -241,9 +242,9 @@ export class Game {
       verb === 'put'
         ? ({ type: 'mutate', command } as const)
         : ({ type: 'get', consistency: 'linearizable', key: KEY, revision: 0 } as const);
-    this.#clients.push(`The client that asked ${wish} has no answer.`);
+    this.#clients.push(`The client that asked ${description} has no answer.`);
     this.world.connections.request(client, replica, encodeRequest(1, { ...request, timeoutMs: 60_000 }));
-    return `A client asks ${wish}.`;
+    return `A client asks ${description}.`;
   }
 
   /** Intercepts a message from the network. Returns false if the message should be delivered without being shown. */
@@ -252,14 +253,14 @@ export class Game {
     let isTaken = this.#cuts.has(linkOf(from, to));
     if (isTaken || identity === null || !receiver.isUp) return isTaken;
     decodePeerFrame(bytes, ({ message }) => {
-      const says = sayingOf(message, this.#showsHeartbeats);
-      const ahead = this.#letters.filter((each) => each.from === from && each.to === to);
+      const says = describeMessage(message, this.#showsHeartbeats);
+      const ahead = this.#inFlight.filter((each) => each.from === from && each.to === to);
       // A hidden message must not overtake one that the player can see, so it is dropped instead.
       isTaken = says !== null || ahead.length > 0;
       // Retransmissions of a message that is still in flight would only clutter the page.
       if (says === null || ahead.some((each) => each.says === says)) return;
       const arrive = (): void => receiver.deliver(() => receiver.onFrame(identity, bytes));
-      this.#letters.push({ id: ++this.#lastId, from, to, type: message.type, says, isHeld: false, arrive });
+      this.#inFlight.push({ id: ++this.#lastId, from, to, type: message.type, says, isHeld: false, arrive });
     });
     return isTaken;
   }
@@ -277,7 +278,7 @@ export class Game {
     }
   }
 
-  #look(): View {
+  #captureView(): View {
     const { hosts } = this.world;
     const replicas = hosts.map((host) => {
       const { id, identity, replica } = host;
@@ -295,7 +296,9 @@ export class Game {
       return { id, state, promised: disk.promised, cutFrom, log };
     });
     this.#steps.push(
-      ...this.#recorded.slice(this.#stepsSeen).filter(({ message = '' }) => !UNSEEN.test(message)),
+      ...this.#recorded
+        .slice(this.#stepsSeen)
+        .filter(({ message = '' }) => !HIDDEN_MESSAGE_TYPES.test(message)),
     );
     this.#stepsSeen = this.#recorded.length;
     const before = this.views.at(-1);
@@ -305,7 +308,7 @@ export class Game {
       const values = [...new Set([...this.#disks.chosenIn(slot), ...(this.#applied.get(slot) ?? [])])];
       const known = before === undefined ? values : (before.chosen[index]?.values ?? []);
       for (const value of values.filter((each) => !known.includes(each)))
-        this.#told.push(`In slot ${slot}, ${value} is chosen.`);
+        this.#narration.push(`In slot ${slot}, ${value} is chosen.`);
       if (values.length > 1)
         this.#verdict ??= `Two values are chosen in slot ${slot}: ${values.join(' and ')}.`;
       return { slot, values };
@@ -313,8 +316,8 @@ export class Game {
     const view: View = {
       replicas,
       chosen,
-      told: this.#told,
-      letters: this.#letters.map((letter) => ({ ...letter })),
+      told: this.#narration,
+      letters: this.#inFlight.map((letter) => ({ ...letter })),
       clients: [...this.#clients],
       stalled: [...this.#stalled.keys()],
       showsHeartbeats: this.#showsHeartbeats,
@@ -336,4 +339,4 @@ const STATES: Readonly<Record<string, string>> = {
 const linkOf = (a: number, b: number): string => `${Math.min(a, b)}.${Math.max(a, b)}`;
 
 /** The name by which moves refer to a message. */
-export const nameOf = ({ type, from, to }: Letter): string => `${type}.${from}.${to}`;
+export const nameOf = ({ type, from, to }: InFlightMessage): string => `${type}.${from}.${to}`;

@@ -18,7 +18,7 @@ export const SIZES = [3, 5, 7];
 const MOVES_MAX = 2_000;
 
 /** @throws Error describing what is wrong with the link */
-export function runIn(link: URLSearchParams): Run {
+export function parseRun(link: URLSearchParams): Run {
   const replicas = Number(link.get('replicas') ?? 3);
   const moves = link.get('moves')?.split(' ').filter(Boolean) ?? [];
   if (!SIZES.includes(replicas)) throw new Error(`there can be ${SIZES.join(', ')} replicas`);
@@ -36,7 +36,7 @@ export function outcomeOf({ replicas, chosen, clients }: View): string {
 }
 
 /** @throws Error if there is no such rule */
-export async function played({ replicas, broken, moves }: Run): Promise<Game> {
+export async function replayRun({ replicas, broken, moves }: Run): Promise<Game> {
   const game = await Game.open(replicas, bugOf(broken));
   for (const move of moves) await game.play(move);
   return game;

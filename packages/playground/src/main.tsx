@@ -1,12 +1,12 @@
 /** The playground's entry point and page layout. */
-import { DisksView, HelpBubble, Picture, PlayerButtons, ThemeButton, TraceView } from '@kvd/console';
+import { DisksView, HelpBubble, SequenceDiagram, PlayerButtons, ThemeButton, TraceView } from '@kvd/console';
 import { useSignal } from '@preact/signals';
 import { render } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { EXERCISES } from './exercises.js';
 import type { View } from './game.js';
 import { type Run, SIZES } from './link.js';
-import { LettersView, ReplicasView, RingView } from './ring-view.js';
+import { MessagesView, ReplicasView, RingView } from './ring-view.js';
 import {
   at,
   begin,
@@ -15,14 +15,14 @@ import {
   openTrace,
   playing,
   problem,
-  type Shown,
+  type DisplayedRun,
   shown,
   trace,
 } from './session.js';
 
 const PACES = { slow: 2_400, steady: 1_200, quick: 300 };
 /** The number of recent moves that are described in text. */
-const TOLD = 4;
+const NARRATED_MOVES = 4;
 
 function Page() {
   const onSeed = (event: SubmitEvent): void => {
@@ -69,7 +69,7 @@ function Page() {
   );
 }
 
-function GameView({ run, game, correct }: Shown) {
+function GameView({ run, game, correct }: DisplayedRun) {
   const paceMs = useSignal(PACES.steady);
   const view = game.views[at.value] as View;
   const isAtEnd = at.value === run.moves.length;
@@ -115,13 +115,13 @@ function GameView({ run, game, correct }: Shown) {
         <div class="learn">
           <RingView view={view} />
           <ReplicasView view={view} />
-          <LettersView view={view} />
+          <MessagesView view={view} />
         </div>
         <div class="learn">
           <div class="moment" aria-live="polite">
             {game.views
               .slice(0, at.value + 1)
-              .slice(-TOLD)
+              .slice(-NARRATED_MOVES)
               .map((each) => (
                 <p key={game.views.indexOf(each)} class={each === view ? 'sentence' : 'why'}>
                   {each.told.join(' ')}
@@ -143,7 +143,7 @@ function GameView({ run, game, correct }: Shown) {
               </li>
             ))}
           </ul>
-          <Picture ids={view.replicas.map(({ id }) => id)} steps={view.steps} />
+          <SequenceDiagram ids={view.replicas.map(({ id }) => id)} steps={view.steps} />
         </div>
       </div>
     </>

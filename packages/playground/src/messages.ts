@@ -4,7 +4,7 @@ import type { PeerMessage } from '@kvd/replica';
 import { valueText } from '@kvd/sim';
 
 /** A message that stays in flight until the player decides what happens to it. */
-export interface Letter {
+export interface InFlightMessage {
   readonly id: number;
   readonly from: number;
   readonly to: number;
@@ -22,7 +22,7 @@ const entryText = ({ slot, ballot, value, chosen }: LogEntry): string =>
  * Describes the message in a sentence. Returns null for a hidden message; heartbeats are hidden unless the player turns
  * them on.
  */
-export function sayingOf(message: PeerMessage, showsHeartbeats: boolean): string | null {
+export function describeMessage(message: PeerMessage, showsHeartbeats: boolean): string | null {
   const ballot = 'ballot' in message ? formatBallot(message.ballot) : '';
   switch (message.type) {
     case 'prepare':

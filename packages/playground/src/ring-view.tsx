@@ -1,12 +1,12 @@
 /** Draws the replicas as a ring with the in-flight messages between them, and the buttons that act on each. */
 import { nameOf, type View } from './game.js';
-import type { Letter } from './messages.js';
+import type { InFlightMessage } from './messages.js';
 import { move } from './session.js';
 
 const RADIUS = 125;
 
 /** Returns the move that applies `verb` to this particular message. */
-function moveOf(verb: string, letter: Letter, { letters }: View): string {
+function moveOf(verb: string, letter: InFlightMessage, { letters }: View): string {
   const skipped = letters.filter((each) => nameOf(each) === nameOf(letter)).indexOf(letter);
   return `${verb}.${nameOf(letter)}${skipped > 0 ? `.${skipped}` : ''}`;
 }
@@ -38,7 +38,7 @@ export function RingView({ view }: { readonly view: View }) {
     return [RADIUS * Math.sin(angle), -RADIUS * Math.cos(angle)];
   };
   /** A message is drawn on its direction's side of the link, behind older messages. */
-  const wayOf = (letter: Letter): Record<string, string> => {
+  const positionStyleOf = (letter: InFlightMessage): Record<string, string> => {
     const [[x, y], [toX, toY]] = [place(letter.from), place(letter.to)];
     const [dx, dy] = [toX - x, toY - y];
     const length = Math.hypot(dx, dy);
@@ -78,12 +78,12 @@ export function RingView({ view }: { readonly view: View }) {
         <g
           key={letter.id}
           class={`letter ${letter.type} ${letter.isHeld ? 'held' : ''}`}
-          style={wayOf(letter)}
+          style={positionStyleOf(letter)}
           onClick={() => move(moveOf('pass', letter, view))}
         >
           <title>{letter.says}</title>
           <circle r="10" />
-          <text y="4">{MARKS[letter.type] ?? '·'}</text>
+          <text y="4">{PHASE_LABELS[letter.type] ?? '·'}</text>
         </g>
       ))}
     </svg>
@@ -91,7 +91,7 @@ export function RingView({ view }: { readonly view: View }) {
 }
 
 /** The phase names popularized by "Paxos Made Simple". */
-const MARKS: Readonly<Record<string, string>> = {
+const PHASE_LABELS: Readonly<Record<string, string>> = {
   prepare: '1a',
   promise: '1b',
   accept: '2a',
@@ -100,7 +100,7 @@ const MARKS: Readonly<Record<string, string>> = {
   notice: '✓',
 };
 
-export function LettersView({ view }: { readonly view: View }) {
+export function MessagesView({ view }: { readonly view: View }) {
   return (
     <section aria-label="Messages">
       <h2>On their way</h2>

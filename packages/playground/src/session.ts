@@ -4,19 +4,19 @@ import { reasonOf } from '@kvd/protocol';
 import { planOf, simulate } from '@kvd/sim';
 import { batch, effect, signal } from '@preact/signals';
 import type { Game, View } from './game.js';
-import { linkOf, outcomeOf, played, type Run, runIn } from './link.js';
+import { linkOf, outcomeOf, replayRun, type Run, parseRun } from './link.js';
 
 /** The release version, substituted by the bundler. */
 declare const VERSION: string;
 
-export interface Shown {
+export interface DisplayedRun {
   readonly run: Run;
   readonly game: Game;
   /** The same moves replayed with all rules enabled. Set once the disabled rule has caused a violation. */
   readonly correct: Game | null;
 }
 
-export const shown = signal<Shown | null>(null);
+export const shown = signal<DisplayedRun | null>(null);
 /** The playback position: the number of moves shown. */
 export const at = signal(0);
 export const playing = signal(false);
@@ -27,14 +27,14 @@ export const problem = signal('');
 let queue = Promise.resolve();
 
 /** Runs state changes one at a time, so that no move is lost when the player clicks quickly. */
-function inTurn(failure: string, change: () => Promise<void>): void {
+function enqueueChange(failure: string, change: () => Promise<void>): void {
   queue = queue
     .then(change)
     .catch((error: unknown) => void (problem.value = `${failure}: ${reasonOf(error)}.`));
 }
 
 async function show(run: Run, game: Game, position = run.moves.length): Promise<void> {
-  const correct = game.views.at(-1)?.verdict ? await played({ ...run, broken: '' }) : null;
+  const correct = game.views.at(-1)?.verdict ? await replayRun({ ...run, broken: '' }) : null;
   batch(() => {
     shown.value = { run, game, correct };
     at.value = position;
@@ -45,8 +45,8 @@ async function show(run: Run, game: Game, position = run.moves.length): Promise<
 
 /** Starts a run. If `plays` is true, it is played back move by move. */
 export function begin(run: Run, plays = false): void {
-  inTurn('This cannot be played', async () => {
-    await show(run, await played(run), 0);
+  enqueueChange('This cannot be played', async () => {
+    await show(run, await replayRun(run), 0);
     playing.value = plays;
   });
 }
@@ -55,11 +55,11 @@ export function begin(run: Run, plays = false): void {
  * Makes a move at the current playback position. Any later moves are discarded, and the run is replayed from the start.
  */
 export function move(name: string): void {
-  inTurn('This move failed', async () => {
+  enqueueChange('This move failed', async () => {
     if (shown.value === null) return;
     const { run, game } = shown.value;
     const moves = run.moves.slice(0, at.value);
-    const next = moves.length === run.moves.length ? game : await played({ ...run, moves });
+    const next = moves.length === run.moves.length ? game : await replayRun({ ...run, moves });
     const { letters } = await next.play(name);
     if (
       name === 'next' &&
@@ -72,7 +72,7 @@ export function move(name: string): void {
 }
 
 export function openTrace(file: File): void {
-  inTurn(`${file.name} cannot be played`, async () => {
+  enqueueChange(`${file.name} cannot be played`, async () => {
     trace.value = readTrace(await file.text(), file.name);
   });
 }
@@ -80,10 +80,10 @@ export function openTrace(file: File): void {
 /** Loads and shows the run that the URL describes. */
 export function openLink(): void {
   const link = new URLSearchParams(location.hash.slice(1));
-  inTurn('This link cannot be played', async () => {
+  enqueueChange('This link cannot be played', async () => {
     const seed = link.get('seed');
     if (shown.value === null)
-      await show(runIn(new URLSearchParams()), await played(runIn(new URLSearchParams())));
+      await show(parseRun(new URLSearchParams()), await replayRun(parseRun(new URLSearchParams())));
     if (seed !== null) {
       if (!/^\d+$/.test(seed)) throw new Error('a seed is a whole number');
       const plan = planOf(Number(seed), Number(link.get('replicas')) || null, link.get('scenario') || null);
@@ -92,8 +92,8 @@ export function openLink(): void {
       history.replaceState(null, '', `#${link.toString()}`);
       return;
     }
-    const run = runIn(link);
-    const game = await played(run);
+    const run = parseRun(link);
+    const game = await replayRun(run);
     await show(run, game);
     if (link.has('outcome') && link.get('outcome') !== outcomeOf(game.views.at(-1) as View))
       problem.value = `This run ends differently than it did for whoever made the link. That was with kvd ${link.get('version')}; this is ${VERSION}.`;

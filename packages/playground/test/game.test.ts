@@ -3,18 +3,18 @@ import { test } from 'tap';
 import { Random } from '../../sim/src/run/random.js';
 import { EXERCISES } from '../src/exercises.js';
 import { nameOf, type View } from '../src/game.js';
-import { played } from '../src/link.js';
+import { replayRun } from '../src/link.js';
 
 for (const [broken, exercise] of Object.entries(EXERCISES)) {
   test(`${broken}: "show me" breaks it, with no move to spare, and only without the rule`, async (t) => {
     const run = { replicas: exercise.replicas, broken, moves: exercise.moves.split(' ') };
-    const { views } = await played(run);
+    const { views } = await replayRun(run);
     t.same(views.map(({ verdict }) => verdict !== null).indexOf(true), run.moves.length);
     for (const [index, move] of run.moves.entries()) {
-      const shorter = await played({ ...run, moves: run.moves.toSpliced(index, 1) });
+      const shorter = await replayRun({ ...run, moves: run.moves.toSpliced(index, 1) });
       t.equal(shorter.views.at(-1)?.verdict, null, `without ${move}`);
     }
-    const correct = await played({ ...run, broken: '' });
+    const correct = await replayRun({ ...run, broken: '' });
     t.same([correct.views.at(-1)?.verdict, correct.world.violation], [null, null]);
   });
 }
@@ -23,7 +23,7 @@ test('whatever a player does, all rules hold, and the same moves give the same r
   for (const seed of [1, 2, 3, 4, 5, 6]) {
     const random = new Random(seed, 'player');
     const replicas = [3, 5, 7][seed % 3] ?? 3;
-    const game = await played({ replicas, broken: '', moves: [] });
+    const game = await replayRun({ replicas, broken: '', moves: [] });
     t.equal(game.views[0]?.replicas[0]?.state, 'leads');
     const moves: string[] = [];
     while (moves.length < 150) {
@@ -50,17 +50,17 @@ test('whatever a player does, all rules hold, and the same moves give the same r
       [null, undefined],
       `seed ${seed}: ${moves.join('+')}`,
     );
-    const again = await played({ replicas, broken: '', moves });
+    const again = await replayRun({ replicas, broken: '', moves });
     t.equal(again.world.journal.digest, game.world.journal.digest, `seed ${seed}`);
   }
 });
 
 test('a move that is not possible says so', async (t) => {
-  const { views } = await played({
+  const { views } = await replayRun({
     replicas: 3,
     broken: '',
     moves: ['pass.accept.1.2', 'put.9', 'start.1', 'fly'],
   });
   for (const { told } of views.slice(1)) t.match(told, [/is not possible here/]);
-  await t.rejects(played({ replicas: 3, broken: 'gravity', moves: [] }), /no rule 'gravity'/);
+  await t.rejects(replayRun({ replicas: 3, broken: 'gravity', moves: [] }), /no rule 'gravity'/);
 });

@@ -111,7 +111,7 @@ export function withCause(error: KvdError, cause: unknown): KvdError {
 }
 
 /** The state machine records these errors for a command, so they apply to all its attempts. */
-const OF_EVERY_ATTEMPT: ReadonlySet<ErrorCode> = new Set(['KVD_FENCED', 'KVD_IDEMPOTENCY_CONFLICT']);
+const FINAL_FOR_ALL_ATTEMPTS: ReadonlySet<ErrorCode> = new Set(['KVD_FENCED', 'KVD_IDEMPOTENCY_CONFLICT']);
 
 /**
  * Returns the outcome of a mutation whose last attempt ended with `code`. `mayBeDone`: another attempt may have been
@@ -122,5 +122,5 @@ const OF_EVERY_ATTEMPT: ReadonlySet<ErrorCode> = new Set(['KVD_FENCED', 'KVD_IDE
  */
 export function outcomeOf(code: ErrorCode, mayBeDone: boolean): Outcome {
   const { outcome } = ERRORS[code];
-  return outcome === 'not-done' && mayBeDone && !OF_EVERY_ATTEMPT.has(code) ? 'unknown' : outcome;
+  return outcome === 'not-done' && mayBeDone && !FINAL_FOR_ALL_ATTEMPTS.has(code) ? 'unknown' : outcome;
 }

@@ -10,12 +10,12 @@ export * from './limits.js';
 export type * from './members.js';
 export { whyNoReplicaOn } from './platforms.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
-export * from './programs.js';
+export * from './system-keyspace.js';
 export * from './queues.js';
 export * from './queue-changes.js';
 export * from './schedules.js';
 
-export { decodeCommand, decodeLoggedCommand, encodeCommand, splitAsked } from './commands/command-codec.js';
+export { decodeCommand, decodeLoggedCommand, encodeCommand, splitToken } from './commands/command-codec.js';
 export { checkKey, checkValue, NO_ORIGIN } from './commands/command-fields.js';
 export * from './commands/command-peek.js';
 export type * from './commands/commands.js';
@@ -65,7 +65,7 @@ export {
   ADMIN,
   ANY_TOKEN,
   BACKUP,
-  type Need,
+  type RequiredPermission,
   NOTHING,
   ofJournal,
   range,
@@ -76,8 +76,8 @@ export {
 export * from './rights/job-quota.js';
 export * from './rights/quotas.js';
 export * from './rights/tokens.js';
-export * from './rights/refusal.js';
-export * from './shares.js';
+export * from './rights/authorize.js';
+export * from './capacity-reserve.js';
 
 export * from './requests/frame-codec.js';
 export * from './requests/history.js';

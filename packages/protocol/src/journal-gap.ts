@@ -15,15 +15,15 @@ export const JOURNAL_END = ':';
 export async function readJournalOn(
   read: (from: number) => Promise<JournalPage>,
   from: number,
-  came: number | null,
+  firstNewIndex: number | null,
 ): Promise<JournalPage> {
   try {
     return await read(from);
   } catch (error) {
-    if (came === null || !(error instanceof KvdError) || error.code !== 'KVD_COMPACTED') throw error;
+    if (firstNewIndex === null || !(error instanceof KvdError) || error.code !== 'KVD_COMPACTED') throw error;
     const page = await read(0);
     const [first] = page.entries;
-    if (first === undefined || first.index < from || first.index > came) throw error;
+    if (first === undefined || first.index < from || first.index > firstNewIndex) throw error;
     return page;
   }
 }

@@ -71,7 +71,7 @@ export function journalIndex(prefix: string, key: string): number | null {
  * number so high that it leaves no room above it cannot be genuine.
  */
 const ENTRY = /^(kvd\/(?:journal\/([^/]+)|(object\/[^/]+)\/log)\/)0(\d{15})$/;
-const PLACE = /^(kvd\/queue\/([^/]+)\/)(?:ready\/|later\/\d{16}-)([+:]\d{6}-)?0(\d{15})$/;
+const QUEUE_POSITION = /^(kvd\/queue\/([^/]+)\/)(?:ready\/|later\/\d{16}-)([+:]\d{6}-)?0(\d{15})$/;
 
 /**
  * If the key looks like one that the state machine generates at this cluster version, returns its sequence number and
@@ -84,7 +84,7 @@ export function numberInKey(
   const [, order = '', journal, object, entry] = ENTRY.exec(key) ?? [];
   if (entry !== undefined)
     return isName('journal', journal ?? object ?? '') ? { prefix: order, number: Number(entry) } : null;
-  const [, prefix = '', queue = '', priority, place] = PLACE.exec(key) ?? [];
+  const [, prefix = '', queue = '', priority, place] = QUEUE_POSITION.exec(key) ?? [];
   const isKnown = place !== undefined && (priority === undefined || level >= JOBS_LEVEL);
   return isKnown && isName('queue', queue) ? { prefix, number: Number(place) } : null;
 }

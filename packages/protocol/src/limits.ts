@@ -126,14 +126,14 @@ export const QUEUE_RECORD_BYTES_MAX = 16 * 1024;
 /** Levels of arrays and objects in the data, result, progress or step of a job. */
 export const JSON_DEPTH_MAX = 1_000;
 /** Queues, and schedule times, in one queue timer command of the leader. */
-export const TENDED_MAX = 256;
+export const QUEUE_TIMERS_PER_COMMAND_MAX = 256;
 /** Characters of a cron expression, and distinct items in one of its fields. They bound the leader's time for parsing. */
 export const CRON_LENGTH_MAX = 16_000;
 export const CRON_FIELD_ITEMS_MAX = 256;
 /** Jobs in one page of a list. */
 export const JOB_PAGE_MAX = 256;
 /** The maximum concurrency of a worker. */
-export const JOB_ROOM_MAX = 1_024;
+export const WORKER_CONCURRENCY_MAX = 1_024;
 /** Journals in one page of a list. */
 export const JOURNAL_PAGE_MAX = 1024;
 /**

@@ -14,7 +14,7 @@ import { checkOptionNames } from './text/option-names.js';
 export type ScheduleOptions = Omit<EnqueueOptions, 'id' | 'delayMs' | 'startMs'>;
 
 /** The state transition with which a worker ends its hold on a job. */
-export interface Leaving extends MoveJobOptions {
+export interface JobTransition extends MoveJobOptions {
   readonly to: JobTarget;
 }
 
@@ -33,7 +33,11 @@ const BACKOFF_MS_MAX = 24 * 3_600_000;
 const ERROR_LENGTH_MAX = 4_000;
 
 /** Returns the transition for a job after a failed attempt: a retry with exponential backoff, or final failure. */
-export function afterFailure({ attempts, backoffMs }: JobRecord, attempt: number, error: string): Leaving {
+export function afterFailure(
+  { attempts, backoffMs }: JobRecord,
+  attempt: number,
+  error: string,
+): JobTransition {
   const value = error.slice(0, ERROR_LENGTH_MAX);
   if (attempt >= attempts) return { to: 'failed', value };
   return {
@@ -157,15 +161,15 @@ export class QueueKeys {
     for (const each of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: each });
     const terms = { attempts, backoffMs, priority, attemptTimeoutMs, keepMs: keepMs || undefined };
     const record = JSON.stringify({ ...checkTimetable(timetable, nowMs), ...terms });
-    const said = op.put(this.of('said', id), record);
+    const declared = op.put(this.of('said', id), record);
     const putData = op.put(this.of('scheduled', id), writeJson(data, 'data'));
     return {
       compares: [
         this.has('schedule', id),
-        { key: said.key, target: 'value', comparison: '=', value: said.value },
+        { key: declared.key, target: 'value', comparison: '=', value: declared.value },
       ],
       success: [putData],
-      failure: [putData, said, op.put(this.of('schedule', id), record)],
+      failure: [putData, declared, op.put(this.of('schedule', id), record)],
     };
   }
 

@@ -76,7 +76,7 @@ export function jobOrder(number: number, priority = 0): string {
  * The key that holds a job's position in the queue, relative to the queue's prefix. `dueMs` 0: the job may start
  * immediately.
  */
-export function jobPlace(order: string, dueMs: number): string {
+export function jobPositionKey(order: string, dueMs: number): string {
   return dueMs === 0 ? `ready/${order}` : `later/${journalDigits(dueMs)}-${order}`;
 }
 

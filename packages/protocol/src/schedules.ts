@@ -8,7 +8,7 @@ import { parseCron, quoted } from './cron/expression.js';
 import { nextInstant } from './cron/next-run.js';
 import { findTimeZone, isAmbiguousTimeZone, type TimeZone, timeZoneAdvice } from './cron/time-zone.js';
 import { KvdError } from './errors.js';
-import { ifString, ifWhole, joinJsonMembers, jsonDepth, jsonMembers } from './json/json-scan.js';
+import { ifString, ifNonNegativeInteger, joinJsonMembers, jsonDepth, jsonMembers } from './json/json-scan.js';
 import { JOB_DELAY_MS_MAX } from './limits.js';
 
 /** A cron expression, read as Vixie cron reads it. `timeZone` is an IANA name such as Europe/Berlin. Default: UTC. */
@@ -145,8 +145,8 @@ export function scheduleJson(id: string, record: string, data = 'null'): string 
     id: JSON.stringify(id),
     cron: ifString(members.get('cron')),
     timeZone: ifString(members.get('timeZone')),
-    everyMs: ifWhole(members.get('everyMs')),
-    nextMs: ifWhole(members.get('nextMs')) ?? 'null',
+    everyMs: ifNonNegativeInteger(members.get('everyMs')),
+    nextMs: ifNonNegativeInteger(members.get('nextMs')) ?? 'null',
     skipped: ifString(members.get('skipped')),
     data: jsonDepth(data) === null ? undefined : data.trim(),
   };

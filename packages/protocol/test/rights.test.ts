@@ -6,8 +6,8 @@ import { op, type TxnOperation } from '../src/operations/operations.js';
 import { prefixEnd } from '../src/prefix.js';
 import { needsOfRequest, needsOfWatch, type Request } from '../src/requests/requests.js';
 import { needsOfCommand } from '../src/rights/command-needs.js';
-import { type Asker, askerOf, KeyRanges, type Owners, refusalOf } from '../src/rights/refusal.js';
-import type { Need } from '../src/rights/need.js';
+import { type Principal, principalOf, KeyRanges, type Owners, refusalOf } from '../src/rights/authorize.js';
+import type { RequiredPermission } from '../src/rights/need.js';
 import { encodeCommand } from '../src/commands/command-codec.js';
 import { type Access, type Grant, OWN_TOKEN, tokenIdOf } from '../src/rights/tokens.js';
 
@@ -15,8 +15,8 @@ const utf8 = (text: string): Uint8Array => Buffer.from(text);
 const origin = { session: 7, sequence: 1, lowestUnanswered: 1 };
 const grant = (access: Access, prefix: string): Grant => ({ access, prefix: utf8(prefix) });
 
-function token(name: string, grants: readonly Grant[], admin = false): Asker {
-  return askerOf({ name, rights: { admin, grants } });
+function token(name: string, grants: readonly Grant[], admin = false): Principal {
+  return principalOf({ name, rights: { admin, grants } });
 }
 
 /** Session 7 and lease 70 belong to the one that asks, 8 and 80 to somebody else, 71 is from before. */
@@ -36,7 +36,7 @@ const owners: Owners = {
   keysOfLease: (lease) => [utf8(lease === 71 ? 'a/leased' : 'b/leased')],
 };
 
-const WHO: Readonly<Record<string, Asker | null>> = {
+const WHO: Readonly<Record<string, Principal | null>> = {
   nobody: null,
   elsewhere: token('elsewhere', [grant('write', 'z/')]),
   reader: token('reader', [grant('read', 'a/')]),
@@ -44,7 +44,7 @@ const WHO: Readonly<Record<string, Asker | null>> = {
   admin: token('admin', [], true),
 };
 
-function allowed(needs: readonly Need[]): string {
+function allowed(needs: readonly RequiredPermission[]): string {
   const names = Object.keys(WHO).filter((name) => refusalOf(needs, WHO[name] ?? null, owners) === null);
   return names.join(' ');
 }
@@ -212,7 +212,8 @@ t.test('each type of request is for those who have the right', async (t) => {
 
 t.test('a journal belongs to those who may write or read its entries', async (t) => {
   const who = (access: 'read' | 'write', prefix: string) => token('someone', [grant(access, prefix)]);
-  const may = (needs: readonly Need[], asker: Asker) => refusalOf(needs, asker, owners) === null;
+  const may = (needs: readonly RequiredPermission[], asker: Principal) =>
+    refusalOf(needs, asker, owners) === null;
   const keep = needsOfCommand(COMMANDS['keep-journal'][0]);
   const one = needsOfRequest(REQUESTS.journal[0]);
   const all = needsOfRequest(REQUESTS.journals[0]);
@@ -305,7 +306,7 @@ t.test('ranges that meet cover a range together', async (t) => {
 
 t.test('write-only is for changes that tell nothing of what the key held', async (t) => {
   const ranges = [{ access: 'write-only', from: utf8('a'), to: utf8('b') }] as const;
-  const asker = askerOf({ name: 'someone', rights: { admin: false, grants: [] }, ranges });
+  const asker = principalOf({ name: 'someone', rights: { admin: false, grants: [] }, ranges });
   const may = (command: Command): boolean => refusalOf(needsOfCommand(command), asker, owners) === null;
   const txn = (operation: TxnOperation): Command => ({
     type: 'txn',

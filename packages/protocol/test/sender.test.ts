@@ -7,7 +7,7 @@ import {
   type ErrorCode,
   KEEP_ALIVE_MS,
   KvdError,
-  type Line,
+  type SenderLink,
   Operation,
   Sender,
 } from '../src/index.js';
@@ -26,8 +26,8 @@ function setUp() {
   const ends: unknown[] = [];
   const clock = { nowMs: 1_000_000 };
   let lastId = 0;
-  const newLine = (): Line => {
-    const line: Line = {
+  const newLine = (): SenderLink => {
+    const line: SenderLink = {
       outstanding: new Map(),
       send: (operation, nowMs) => {
         const request = operation.request(nowMs);

@@ -9,7 +9,7 @@ import type {
   Slot,
 } from '@kvd/paxos';
 import type {
-  Need,
+  RequiredPermission,
   NextTime,
   Refusal,
   Request,
@@ -249,7 +249,7 @@ export interface ReplicaApi {
    * Permission check: why the token lacks the permissions in `needs`, as far as this replica knows, or null if it has
    * them.
    */
-  refusalOf(needs: readonly Need[], token: TokenId): Refusal | null;
+  refusalOf(needs: readonly RequiredPermission[], token: TokenId): Refusal | null;
   /**
    * Counts a request that the owner serves itself against the token's rate limit. Returns the reason why it must wait,
    * or null if it may be served.

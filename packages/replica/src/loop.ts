@@ -14,8 +14,8 @@ import type {
   Slot,
 } from '@kvd/paxos';
 import { type CommandResult, KvdError } from '@kvd/protocol';
-import type { Parts } from './parts.js';
-import type { Notices } from './notices.js';
+import type { ReplicaComponents } from './components.js';
+import type { ChangeNotifier } from './change-notifier.js';
 import type { ReplicaFailure } from './api.js';
 
 /** A slot with more commands than this is a sign of load: another slot will follow soon. */
@@ -24,11 +24,11 @@ const PROMPT_COMMANDS_MAX = 8;
 export class Loop {
   private isRunning = false;
   /** True while an endOfTurn callback is scheduled. */
-  private turnEnds = false;
+  private isDrainScheduled = false;
 
   constructor(
-    private readonly replica: Parts & {
-      readonly notices: Notices;
+    private readonly replica: ReplicaComponents & {
+      readonly notices: ChangeNotifier;
       /** Completes a shutdown once all requests are answered and everything is flushed. */
       finishStop(): void;
     },
@@ -46,7 +46,7 @@ export class Loop {
       watches.onRevisions();
       requests.pump();
       notices.look();
-      this.tellChosen();
+      this.notifyChosen();
     } while (node.hasReady || requests.hasWork);
   }
 
@@ -99,7 +99,7 @@ export class Loop {
    * Notifies waiting followers of newly chosen slots. After a slot with many commands, the next slot follows soon and
    * carries that information without an extra message. If none follows, the next tick sends it.
    */
-  private tellChosen(): void {
+  private notifyChosen(): void {
     const { node, requests } = this.replica;
     if (node.owesNotice && requests.lastCommands <= PROMPT_COMMANDS_MAX) node.step({ type: 'tell-chosen' });
   }
@@ -137,13 +137,13 @@ export class Loop {
 
   /** Defers the loop, so that the requests of one event loop turn share a slot or a read round. */
   drainAtEndOfTurn(): void {
-    if (this.turnEnds) return;
-    this.turnEnds = true;
+    if (this.isDrainScheduled) return;
+    this.isDrainScheduled = true;
     this.replica.ports.endOfTurn(this.endTurn);
   }
 
   private readonly endTurn = (): void => {
-    this.turnEnds = false;
+    this.isDrainScheduled = false;
     this.drain();
   };
 

@@ -35,7 +35,7 @@ import type {
   LeaseId,
   LeasesPage,
   LeasesRequest,
-  Need,
+  RequiredPermission,
   Refusal,
   Revision,
   RevisionAt,
@@ -153,7 +153,7 @@ export interface StateMachine {
    * Permission check as of the last applied slot: why the token lacks the permissions in `needs`, or null if it has
    * them. `needs` is not called while authentication is disabled, or for an admin.
    */
-  refusalOf(needs: () => readonly Need[], token: TokenId, wallMs: number): Refusal | null;
+  refusalOf(needs: () => readonly RequiredPermission[], token: TokenId, wallMs: number): Refusal | null;
   auth(token: TokenId, wallMs: number, list: boolean): AuthReport;
   readonly hasLeases: boolean;
   /** At most `max` leases that have expired by `nowMs`, selected fairly among their owners. */
@@ -171,7 +171,7 @@ export interface StateMachine {
   history(request: HistoryQuery, done: Done<HistoryPage>): void;
   historyBack(request: HistoryBackQuery, done: Done<HistoryPage>): void;
   /** @param now the current cluster time and wall-clock time */
-  revisionAt(request: RevisionAtRequest, now: Moment, done: Done<RevisionAt>): void;
+  revisionAt(request: RevisionAtRequest, now: ClockReading, done: Done<RevisionAt>): void;
   leases(request: LeasesRequest): LeasesPage;
   journal(request: JournalRequest, done: Done<JournalPage>): void;
   journals(request: JournalsRequest): JournalsPage;
@@ -188,9 +188,9 @@ export interface StateMachine {
    * The queues that have work due at this time without any change of their keys. The amount is bounded, and shared
    * fairly among the queues.
    */
-  queuesToTend(moment: Moment, isWanted?: ScheduleFilter): QueuesToTend;
+  queuesToTend(moment: ClockReading, isWanted?: ScheduleFilter): DueQueueWork;
   /** The journal entries that are outside their retention at this time. `prefixes` restricts this to those journals. */
-  surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<Surplus>;
+  surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<JournalSurplus>;
 
   /**
    * Freezes what is to be flushed, as of the last applied slot, and returns that slot. writeFrozen() writes
@@ -212,12 +212,12 @@ export interface StateMachine {
   close(done: Done<void>): void;
 }
 
-export interface Moment {
+export interface ClockReading {
   readonly clusterMs: ClusterMs;
   readonly wallMs: number;
 }
 
-export interface QueuesToTend {
+export interface DueQueueWork {
   readonly queues: readonly string[];
   readonly schedules: readonly DueSchedule[];
 }
@@ -251,7 +251,7 @@ export interface HistoryMarks {
 }
 
 /** The entries of a journal below a number. */
-export interface Surplus {
+export interface JournalSurplus {
   /** The prefix of their keys. */
   readonly prefix: string;
   readonly before: number;
@@ -293,7 +293,7 @@ export interface SnapshotInstaller {
 }
 
 /** A replica to stay connected with. */
-export interface PeerPlaces {
+export interface PeerAddresses {
   readonly id: ReplicaId;
   /** HOST:PORT. */
   readonly address: string;
@@ -321,7 +321,7 @@ export interface Transport {
   /** The peers from which a frame has begun to arrive since the last call, and is not complete. */
   arriving(): readonly ReplicaId[];
   /** Sets the replicas to stay connected with. Called again when the configuration changes. */
-  setPeers(peers: readonly PeerPlaces[]): void;
+  setPeers(peers: readonly PeerAddresses[]): void;
   /**
    * From now on, the handshake identifies this cluster, and requires that a peer belongs to it and supports its cluster
    * version.

@@ -5,7 +5,7 @@
  * The same class runs in kvd, on LevelDB and ws, and in the simulator, on virtual disks and a virtual network. It has
  * no clock, timer, randomness or promise of its own; slow work completes through ports.
  *
- * Each component receives this object, and declares which parts of it it uses (ground.ts). The simulator replaces some
+ * Each component receives this object, and declares which parts of it it uses (replica-context.ts). The simulator replaces some
  * of their methods to plant bugs.
  */
 import {
@@ -19,7 +19,7 @@ import {
 import {
   errorResponse,
   LEVEL,
-  type Need,
+  type RequiredPermission,
   OWNERS_LEVEL,
   type Refusal,
   type Request,
@@ -36,31 +36,31 @@ import type {
   ReplySink,
   WatchSink,
 } from './api.js';
-import { makeCore, type Parts } from './parts.js';
+import { makeCore, type ReplicaComponents } from './components.js';
 import { Loop, orDefect } from './loop.js';
 import { ClusterClock } from './leadership/cluster-clock.js';
 import { Housekeeper } from './leadership/housekeeper.js';
 import { JournalTrimmer } from './leadership/journal-trimmer.js';
-import { QueueTender } from './leadership/queue-tender.js';
+import { LeaderQueueTimers } from './leadership/queue-timers.js';
 import { SlowLeader } from './leadership/leader-health.js';
 import { CatchUp } from './log/catch-up.js';
 import { LogDriver } from './log/log-driver.js';
 import { Levels } from './membership/levels.js';
 import { Membership } from './membership/membership.js';
-import { Notices } from './notices.js';
-import { Neighbours } from './peers/neighbours.js';
+import { ChangeNotifier } from './change-notifier.js';
+import { Neighbors } from './peers/neighbors.js';
 import { PeerInbox } from './peers/peer-inbox.js';
 import { PeerTraffic } from './peers/peer-traffic.js';
 import type { TransportHandler } from './ports.js';
-import { refusalOfCommand } from './requests/asking.js';
+import { refusalOfCommand } from './requests/token-limits.js';
 import { OwnRequests } from './requests/own-requests.js';
 import { RequestServer } from './requests/request-server.js';
 import { Roles } from './roles.js';
 import { Serving, type ServingRefusal } from './serving.js';
 import { StateKeeper } from './state/state-keeper.js';
 import { describeStatus } from './status.js';
-import { Steps } from './steps/steps.js';
-import { Tracer } from './ground.js';
+import { StepTracer } from './steps/steps.js';
+import { Tracer } from './replica-context.js';
 import { WatchHub } from './watches/watch-hub.js';
 import { WatchRights } from './watches/watch-rights.js';
 import { decodePeerFrame, type PeerMessage } from './wire/peer-codec.js';
@@ -73,7 +73,7 @@ const QUIET_TICKS = 20;
 /** Two ticks may be coalesced only if an election timeout spans at least this many ticks and four heartbeats. */
 const QUIET_ELECTION_TICKS = 8;
 /** The grace period after stop(), in which the next leader may still respond to requests. */
-const LAST_ANSWERS_MS = 1_000;
+const SHUTDOWN_GRACE_MS = 1_000;
 /** Without a leader, watches stay open for at least this long, and for at least this many election timeouts. */
 const LEADERLESS_MS_MIN = 10_000;
 const LEADERLESS_ELECTIONS = 5;
@@ -86,15 +86,15 @@ const ROUTINE: ReadonlySet<PeerMessage['type']> = new Set([
   'owner-message',
 ]);
 
-export class Replica implements ReplicaApi, TransportHandler, Parts {
+export class Replica implements ReplicaApi, TransportHandler, ReplicaComponents {
   readonly identity: Identity;
   readonly tracer: Tracer;
-  readonly steps: Steps;
-  readonly neighbours: Neighbours;
+  readonly steps: StepTracer;
+  readonly neighbours: Neighbors;
   readonly levels: Levels;
   readonly serving = new Serving(this);
   readonly down = new Set<PaxosRole>();
-  readonly notices = new Notices(this);
+  readonly notices = new ChangeNotifier(this);
   readonly roles = new Roles(this);
   readonly inbox = new PeerInbox(this);
   readonly loop = new Loop(this);
@@ -111,7 +111,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
   readonly watchRights: WatchRights;
   private readonly housekeeper: Housekeeper;
   private readonly trimmer: JournalTrimmer;
-  private readonly tender: QueueTender;
+  private readonly queueTimers: LeaderQueueTimers;
   private readonly slowLeader: SlowLeader;
   slowMs = 0;
   isDiskFull = false;
@@ -119,7 +119,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
   stopped = false;
   private stopping: (() => void) | null = null;
   /** Ticks until stop() fails the requests that are still unanswered. */
-  private lastTicks = 0;
+  private shutdownTicksLeft = 0;
   private readonly mayBeQuiet: boolean;
   /** Ticks since the last request or message that was not routine. */
   private quietTicks = 0;
@@ -133,8 +133,8 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     this.identity = log.recovered.identity;
     const { replicaId } = this.identity;
     this.tracer = new Tracer(ports.trace, replicaId);
-    this.steps = new Steps(replicaId, ports.recorder);
-    this.neighbours = new Neighbours(
+    this.steps = new StepTracer(replicaId, ports.recorder);
+    this.neighbours = new Neighbors(
       this.identity,
       options,
       log.recovered.configurations.at(-1)?.configuration,
@@ -162,7 +162,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
       options.history,
     );
     this.trimmer = new JournalTrimmer(state, tickMs, this.own.propose);
-    this.tender = new QueueTender(
+    this.queueTimers = new LeaderQueueTimers(
       state,
       ports.nextTime ?? (() => ({ kind: 'never' })),
       this.own.propose,
@@ -232,7 +232,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
         const nowMs = this.clock.read(this.ports.state.clusterMs);
         this.housekeeper.tick(nowMs);
         this.trimmer.tick(nowMs);
-        this.tender.tick({ clusterMs: nowMs, wallMs: agreedMs }, this.levels.present);
+        this.queueTimers.tick({ clusterMs: nowMs, wallMs: agreedMs }, this.levels.present);
       }
     }
     this.membership.tick();
@@ -242,7 +242,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     this.requests.tick(wallMs, agreedMs);
     this.watches.tick(this.node.leader !== 0);
     this.watchRights.tick(wallMs);
-    this.lastTicks -= 1;
+    this.shutdownTicksLeft -= 1;
     this.loop.drain();
   }
 
@@ -267,7 +267,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     if (!this.stopped && this.requests.hasWork) this.loop.drainAtEndOfTurn();
   }
 
-  refusalOf(needs: readonly Need[], token: TokenId): Refusal | null {
+  refusalOf(needs: readonly RequiredPermission[], token: TokenId): Refusal | null {
     return this.ports.state.refusalOf(() => needs, token, this.requests.wallMs);
   }
 
@@ -381,7 +381,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     this.node.step({ type: 'transfer', to: this.membership.standing.successor });
     this.node.killRole('proposer');
     if (!this.driver.hasFailed) this.keeper.applier.flush();
-    if (this.neighbours.ids.length > 0) this.lastTicks = this.ticks(LAST_ANSWERS_MS);
+    if (this.neighbours.ids.length > 0) this.shutdownTicksLeft = this.ticks(SHUTDOWN_GRACE_MS);
     this.watches.endAll(IS_STOPPING.code, IS_STOPPING.message);
     this.loop.drain();
   }
@@ -389,7 +389,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
   /** Completes the shutdown once all requests are answered and everything is flushed. */
   finishStop(): void {
     if (!this.stopping || this.stopped || this.keeper.applier.isFlushing) return;
-    if (this.requests.unanswered > 0 && this.lastTicks > 0) return;
+    if (this.requests.unanswered > 0 && this.shutdownTicksLeft > 0) return;
     this.steps.tell({ type: 'stopped' });
     this.stopped = true;
     this.requests.failAll(IS_STOPPING.code, IS_STOPPING.message);

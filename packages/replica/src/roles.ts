@@ -3,14 +3,14 @@
  * restored as at process startup: the log, and for a learner the state, is read from disk.
  */
 import type { PaxosRole } from './api.js';
-import type { Parts } from './parts.js';
+import type { ReplicaComponents } from './components.js';
 import type { Loop } from './loop.js';
 
 export class Roles {
   /** The killed roles that are being rebuilt. */
   private readonly restoring = new Set<PaxosRole>();
 
-  constructor(private readonly replica: Parts & { readonly loop: Loop }) {}
+  constructor(private readonly replica: ReplicaComponents & { readonly loop: Loop }) {}
 
   kill(role: PaxosRole): void {
     if (this.replica.down.has(role)) return;

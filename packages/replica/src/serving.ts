@@ -1,6 +1,6 @@
 /** Determines which requests this replica can currently serve, and the reason if it cannot. */
 import type { Slot } from '@kvd/paxos';
-import type { Ground } from './ground.js';
+import type { ReplicaContext } from './replica-context.js';
 import type { StateKeeper } from './state/state-keeper.js';
 
 /** A replica that lags by more slots than this is not keeping up: a leader proposes at most alpha slots ahead. */
@@ -17,7 +17,7 @@ export interface ServingRefusal {
 export class Serving {
   private wasFarBehind = true;
 
-  constructor(private readonly replica: Ground & { readonly keeper: StateKeeper }) {}
+  constructor(private readonly replica: ReplicaContext & { readonly keeper: StateKeeper }) {}
 
   tick(): void {
     this.wasFarBehind = this.isFarBehind;

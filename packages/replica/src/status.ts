@@ -2,9 +2,9 @@
 import type { Configuration } from '@kvd/paxos';
 import type { ReplicaStatus } from './api.js';
 import { describeHistory } from './leadership/retention.js';
-import type { Parts } from './parts.js';
+import type { ReplicaComponents } from './components.js';
 
-export function describeStatus(replica: Parts): ReplicaStatus {
+export function describeStatus(replica: ReplicaComponents): ReplicaStatus {
   const { node, driver, identity, ports, options } = replica;
   const { phase, votes, founded, leader, ballot, clusterId } = node.status();
   const { state } = ports;
@@ -45,7 +45,7 @@ export function describeStatus(replica: Parts): ReplicaStatus {
 }
 
 function roleOf(
-  replica: Parts,
+  replica: ReplicaComponents,
   phase: 'idle' | 'probing' | 'preparing' | 'leading',
   votes: boolean,
   founded: boolean,
@@ -73,7 +73,7 @@ function roleOf(
   return [phase === 'idle' ? 'follower' : 'candidate', why];
 }
 
-function whyLearner({ node, identity, options }: Parts): string {
+function whyLearner({ node, identity, options }: ReplicaComponents): string {
   const members = node.history.latest?.configuration.members ?? [];
   const named = members.find(({ replicaId }) => replicaId === identity.replicaId);
   if (named === undefined) {
@@ -89,7 +89,7 @@ function whyLearner({ node, identity, options }: Parts): string {
 }
 
 /** Can a linearizable request be served, here or by the leader? */
-function isReady(replica: Parts, leader: number): boolean {
+function isReady(replica: ReplicaComponents, leader: number): boolean {
   if (replica.stopped || replica.keeper.trouble !== '' || leader === 0) return false;
   // The replica could forward requests. But if it counted as ready while unable to vote, a rolling restart would stop
   // the next replica, and the majority would be lost.
@@ -106,7 +106,7 @@ function isReady(replica: Parts, leader: number): boolean {
  * Why the next replica should not be stopped yet, as a rolling restart does once this one is ready. A learner that is
  * never to vote, or has yet to vote for the first time, does not hold that up.
  */
-function whyCatchingUp({ serving, node, identity, ports }: Parts): string {
+function whyCatchingUp({ serving, node, identity, ports }: ReplicaComponents): string {
   const { history, leader } = node;
   const named = history.latest?.configuration.members.find(
     ({ replicaId }) => replicaId === identity.replicaId,
@@ -118,7 +118,10 @@ function whyCatchingUp({ serving, node, identity, ports }: Parts): string {
   return `it is ${serving.behind(node.peerChosenThrough(leader))} slots behind the leader`;
 }
 
-function membersOf(replica: Parts, configuration: Configuration | undefined): ReplicaStatus['members'] {
+function membersOf(
+  replica: ReplicaComponents,
+  configuration: Configuration | undefined,
+): ReplicaStatus['members'] {
   return (configuration?.members ?? []).map((member) => {
     const self = member.replicaId === replica.identity.replicaId;
     return {

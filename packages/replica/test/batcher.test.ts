@@ -3,7 +3,7 @@ import type { Response } from '@kvd/protocol';
 import { test } from 'tap';
 import { Batcher } from '../src/requests/batcher.js';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
-import { FairShares } from '../src/requests/fair-shares.js';
+import { FairScheduler } from '../src/requests/fair-scheduler.js';
 import { Pending } from '../src/requests/pending.js';
 
 const LIMITS = { batchBytes: 1_000, batchCommands: 100, queueBytesMax: 10_000 };
@@ -13,7 +13,7 @@ const NOOP: Value = { type: 'noop' };
 class Leader {
   readonly answers: Response[] = [];
   readonly givenBack: Pending[] = [];
-  readonly batcher = new Batcher(LIMITS, new ClusterClock(20, 400), new FairShares(20));
+  readonly batcher = new Batcher(LIMITS, new ClusterClock(20, 400), new FairScheduler(20));
   nextSlot = 1;
   ballot = { counter: 1, replicaId: 1 };
 

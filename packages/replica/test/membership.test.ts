@@ -13,11 +13,11 @@ import type { MemberChange, MembersReport, Response } from '@kvd/protocol';
 import { test } from 'tap';
 import type { PeerMessage, Report } from '../src/wire/peer-codec.js';
 import { Membership } from '../src/membership/membership.js';
-import { Neighbours } from '../src/peers/neighbours.js';
+import { Neighbors } from '../src/peers/neighbors.js';
 import { Pending } from '../src/requests/pending.js';
 import { durableThrough } from '../src/state/state-trust.js';
-import { Tracer } from '../src/ground.js';
-import type { MembershipHost } from '../src/membership/standing.js';
+import { Tracer } from '../src/replica-context.js';
+import type { MembershipHost } from '../src/membership/progress-tracker.js';
 import { Levels } from '../src/membership/levels.js';
 
 const ALPHA = 8;
@@ -58,7 +58,7 @@ class Stage {
   readonly handedTo: (ReplicaId | null)[] = [];
   readonly dismissed: Slot[] = [];
   readonly answers: Response[] = [];
-  readonly neighbours = new Neighbours(identity(1), { address: addressOf(1), founding: null }, undefined);
+  readonly neighbours = new Neighbors(identity(1), { address: addressOf(1), founding: null }, undefined);
   readonly membership: Membership;
   /** For each incarnation, how far it says that its disk goes; null: as far as slots are chosen. */
   private readonly speaking = new Map<

@@ -27,22 +27,22 @@ import type { ReplySink } from '../src/api.js';
 import { CatchUp } from '../src/log/catch-up.js';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
 import { SPLIT, StateDigests } from '../src/state/state-digests.js';
-import { ForwardsTaken } from '../src/requests/forwards.js';
+import { ForwardDeduplicator } from '../src/requests/forwards.js';
 import { Housekeeper } from '../src/leadership/housekeeper.js';
 import { JournalTrimmer } from '../src/leadership/journal-trimmer.js';
 import { LogDriver } from '../src/log/log-driver.js';
 import { LogWindow } from '../src/log/log-window.js';
 import { Pending } from '../src/requests/pending.js';
 import { Levels } from '../src/membership/levels.js';
-import { Neighbours } from '../src/peers/neighbours.js';
+import { Neighbors } from '../src/peers/neighbors.js';
 import { targetsAt } from '../src/leadership/retention.js';
 import type { HistoryMark, LogStore, StateMachine } from '../src/ports.js';
 import type { MessageOf } from '../src/wire/peer-codec.js';
 import { type RequestHost, RequestServer } from '../src/requests/request-server.js';
-import { FairShares } from '../src/requests/fair-shares.js';
+import { FairScheduler } from '../src/requests/fair-scheduler.js';
 import { StateReader } from '../src/requests/state-reader.js';
 import { SnapshotReceiver } from '../src/state/snapshot-receiver.js';
-import { Steps } from '../src/steps/steps.js';
+import { StepTracer } from '../src/steps/steps.js';
 
 const KEEP_ALL = { keepRevisions: 0, keepMs: 0 };
 const NOT_COMPACTED = { compactRevision: 0, compactRevisionOf: () => 0 };
@@ -472,7 +472,7 @@ test('a read that the state fails is a failure of the state, one that asks for t
         retry: () => t.fail('it is answered'),
         onFailure: (error) => failed.push(error),
       },
-      new FairShares(20),
+      new FairScheduler(20),
     );
     const answers: Response[] = [];
     const sink = { reply: (_id: number, response: Response) => void answers.push(response) };
@@ -554,7 +554,7 @@ function requestsTo(leader: number): {
         },
       },
     },
-    steps: new Steps(1),
+    steps: new StepTracer(1),
     ticks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },
     levels: { whyTooNew: () => '', present: 0 },
@@ -705,7 +705,7 @@ test('whether tokens are known to all is decided by an established leader, not b
   const founding = { clusterId: 'c', alpha: 8, replaces: 0, members, acceptQuorum: 0 };
   // It knows only the slots from before the level was raised.
   const history = new ConfigurationHistory([{ slot: 1, configuration: founding }]);
-  const neighbours = new Neighbours(self, { address: 'a:1', founding: null }, undefined);
+  const neighbours = new Neighbors(self, { address: 'a:1', founding: null }, undefined);
   neighbours.onConnected({ replicaId: 2, incarnation: 'b' }, 'two:2', 0);
   neighbours.onConnected({ replicaId: 3, incarnation: 'c' }, 'three:3', LEVEL);
   const auth: Request = { type: 'auth', timeoutMs: 100, consistency: 'linearizable', list: false };
@@ -797,7 +797,7 @@ test('a peer that sends long messages but no snapshot is given up', (t) => {
 });
 
 test('a forwarded request is taken once, whatever came in between', (t) => {
-  const taken = new ForwardsTaken();
+  const taken = new ForwardDeduplicator();
   const first = 2 ** 48 - 5;
   for (let id = first; id < first + 600; id++) t.ok(taken.take(2, id), `number ${id}`);
   for (let id = first; id < first + 600; id++) t.notOk(taken.take(2, id), `number ${id} again`);

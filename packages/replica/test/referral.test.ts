@@ -2,9 +2,9 @@
 import type { Configuration, ConfigurationAt, Identity, Member, ReplicaId, Slot } from '@kvd/paxos';
 import { test } from 'tap';
 import { referralFor, referralIn } from '../src/membership/witness-guard.js';
-import { Neighbours } from '../src/peers/neighbours.js';
+import { Neighbors } from '../src/peers/neighbors.js';
 import type { Report } from '../src/wire/peer-codec.js';
-import type { MembershipHost } from '../src/membership/standing.js';
+import type { MembershipHost } from '../src/membership/progress-tracker.js';
 
 const identity = (replicaId: ReplicaId): Identity => ({ replicaId, incarnation: `${replicaId}`.repeat(32) });
 const voter = (id: ReplicaId): Member => ({ ...identity(id), role: 'voter', address: `h:${id}` });
@@ -65,7 +65,7 @@ test('a replica dials the members that a witness names, until its own log has th
   const referral = referralIn(entries, 5);
   t.equal(referral, configuration);
 
-  const neighbours = new Neighbours(identity(1), { address: 'h:1', founding: null }, FOUNDING);
+  const neighbours = new Neighbors(identity(1), { address: 'h:1', founding: null }, FOUNDING);
   const dialled = (known: Configuration): string =>
     neighbours
       .wanted(known)
@@ -92,7 +92,7 @@ test('a replica looks for members where they said they are, where its start was 
     elsewhere: ['any:1'],
     dial: [{ id: 3, address: 'tunnel:3' }],
   };
-  const neighbours = new Neighbours(identity(1), told, FOUNDING);
+  const neighbours = new Neighbors(identity(1), told, FOUNDING);
   const places = (known: Configuration): string[] =>
     neighbours
       .wanted(known)

@@ -2,13 +2,13 @@
  * Tests that the steps of several replicas are put into an order that can have happened: with literals, and with
  * random runs whose clocks differ, whose disks are slow and whose reports are late or lost.
  */
-import { type Ordered, PATIENCE_MS, StepOrder, type ToldStep } from '@kvd/replica/order';
+import { type Ordered, CAUSE_TIMEOUT_MS, StepOrder, type ReportedStep } from '@kvd/replica/order';
 import fc from 'fast-check';
 import { test } from 'tap';
 import { testSeed } from '../../../test/support/random.js';
 
 /** A slot that replica 1 proposes, with times of one clock. The disk of replica 3 is slow. */
-const SLOT: readonly ToldStep[] = [
+const SLOT: readonly ReportedStep[] = [
   { type: 'proposed', at: 10, replica: 1, slot: 7, ballot: '1.1' },
   { type: 'accepted', at: 10, replica: 1, slot: 7, ballot: '1.1' },
   { type: 'accepted', at: 11, replica: 2, slot: 7, ballot: '1.1' },
@@ -22,11 +22,12 @@ const SLOT: readonly ToldStep[] = [
   { type: 'durable', at: 512, replica: 3, slot: 7, ballot: '1.1' },
 ];
 
-const ahead = (replica: number, ms: number): ToldStep[] =>
+const ahead = (replica: number, ms: number): ReportedStep[] =>
   SLOT.map((step) => (step.replica === replica ? { ...step, at: step.at + ms } : step));
-const told = (steps: readonly ToldStep[]): string[] => steps.map(({ type, replica }) => `${type} ${replica}`);
+const told = (steps: readonly ReportedStep[]): string[] =>
+  steps.map(({ type, replica }) => `${type} ${replica}`);
 
-function inOrder(steps: readonly ToldStep[]): Ordered<ToldStep>[] {
+function inOrder(steps: readonly ReportedStep[]): Ordered<ReportedStep>[] {
   const order = new StepOrder();
   order.add(steps, 0);
   return order.take(Number.POSITIVE_INFINITY);
@@ -49,7 +50,7 @@ test('a clock that cannot be right is moved, and a slow disk is still seen as sl
 
 test('a step waits for what led to it, and is shown without it when that was lost', async (t) => {
   const order = new StepOrder();
-  const of = (id: number): ToldStep[] => SLOT.filter(({ replica }) => replica === id);
+  const of = (id: number): ReportedStep[] => SLOT.filter(({ replica }) => replica === id);
   order.add(of(2), 0);
   t.same(order.take(900), []);
   order.add(of(1), 900);
@@ -58,8 +59,8 @@ test('a step waits for what led to it, and is shown without it when that was los
 
   const lossy = new StepOrder();
   lossy.add(of(3), 0);
-  t.same(lossy.take(PATIENCE_MS - 1), []);
-  t.match(lossy.take(PATIENCE_MS), [
+  t.same(lossy.take(CAUSE_TIMEOUT_MS - 1), []);
+  t.match(lossy.take(CAUSE_TIMEOUT_MS), [
     { type: 'accepted', untold: true },
     { type: 'chosen', untold: true },
   ]);
@@ -70,7 +71,7 @@ test('a step waits for what led to it, and is shown without it when that was los
 
 // Random runs
 
-interface Event extends ToldStep {
+interface Event extends ReportedStep {
   readonly replica: number;
   readonly id: number;
   /** By a clock that no replica has. */
@@ -249,7 +250,7 @@ function judge(plan: Plan): void {
       return now;
     }, null);
   }
-  const slow = shown.find(({ heardMs, shownMs }) => shownMs > heardMs + PATIENCE_MS + 50);
+  const slow = shown.find(({ heardMs, shownMs }) => shownMs > heardMs + CAUSE_TIMEOUT_MS + 50);
   if (slow !== undefined) throw new Error(`waited for too long: ${JSON.stringify(slow)}`);
   const isWhole = plan.troubles.length === 0;
   for (const [cause, effect, link = effect] of run.pairs) {
@@ -282,14 +283,14 @@ test('whatever clocks, disks and reports do, no effect is shown before its cause
 
 test('the name of a request that comes again after a restart moves no clock', async (t) => {
   const order = new StepOrder();
-  const passedOn = (at: number): ToldStep[] => [
+  const passedOn = (at: number): ReportedStep[] => [
     { type: 'received', at: at + 1, replica: 1, request: '2:f1', from: 2 },
     { type: 'forwarded', at, replica: 2, request: '2:1', as: '2:f1', to: 1 },
   ];
   for (const at of [1_000, 121_000]) {
     order.add(passedOn(at), at);
     t.same(
-      order.take(at + PATIENCE_MS).map((step) => step.at),
+      order.take(at + CAUSE_TIMEOUT_MS).map((step) => step.at),
       [at, at + 1],
     );
   }

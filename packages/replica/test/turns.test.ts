@@ -11,13 +11,13 @@ import {
 import { test } from 'tap';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
 import type { StateMachine } from '../src/ports.js';
-import { refusalOfCommand } from '../src/requests/asking.js';
+import { refusalOfCommand } from '../src/requests/token-limits.js';
 import { Batcher } from '../src/requests/batcher.js';
-import { FairShares } from '../src/requests/fair-shares.js';
+import { FairScheduler } from '../src/requests/fair-scheduler.js';
 import { Pending } from '../src/requests/pending.js';
 import { StateQueue } from '../src/requests/state-queue.js';
 import { StateReader, type StateRequest } from '../src/requests/state-reader.js';
-import { TurnQueue } from '../src/requests/turns.js';
+import { RoundRobinQueue } from '../src/requests/concurrency-limiter.js';
 
 const [SMALL, ADMIN] = ['small', 'admin'] as const;
 const SCAN: StateRequest = {
@@ -39,7 +39,7 @@ function pendingOf(token: TokenId, request: Request, answers: Response[] = []): 
 }
 
 test('tokens take turns, and what one of them asked for stays in order', async (t) => {
-  const queue = new TurnQueue<string>();
+  const queue = new RoundRobinQueue<string>();
   for (let i = 0; i < 5_000; i += 1) queue.add(SMALL, `s${i}`);
   for (let i = 0; i < 2_000; i += 1) queue.take();
   queue.add(ADMIN, 'a0');
@@ -70,7 +70,7 @@ test('few scans run at once, another token comes next, and nobody reads for thos
       retry: (pending) => void retried.push(pending),
       onFailure: (error) => t.fail(error),
     },
-    new FairShares(20),
+    new FairScheduler(20),
   );
   const read = (pending: Pending): Pending => {
     reader.read(pending, SCAN, 1, { clusterMs: 0, wallMs: 0 });
@@ -96,7 +96,7 @@ test('few scans run at once, another token comes next, and nobody reads for thos
 
 test('a command of another token goes into the next batch, and finds room', async (t) => {
   const limits = { batchBytes: 1_000, batchCommands: 100, queueBytesMax: 10_000 };
-  const batcher = new Batcher(limits, new ClusterClock(20, 400), new FairShares(20));
+  const batcher = new Batcher(limits, new ClusterClock(20, 400), new FairScheduler(20));
   const add = (token: TokenId): boolean => {
     const request = { type: 'mutate', timeoutMs: 1_000, command: new Uint8Array(500) } as const;
     if (!batcher.hasRoomFor(token)) return false;
@@ -113,7 +113,7 @@ test('a command of another token goes into the next batch, and finds room', asyn
 });
 
 test('a token has all slots while it is alone, and only its share while another one asks', async (t) => {
-  const shares = new FairShares(20);
+  const shares = new FairScheduler(20);
   const limits = { batchBytes: 1e6, batchCommands: 4_096, queueBytesMax: 1e8 };
   const batcher = new Batcher(limits, new ClusterClock(20, 400), shares);
   const ballot = { counter: 1, replicaId: 1 };
@@ -161,9 +161,9 @@ test('a token has all slots while it is alone, and only its share while another 
 });
 
 /** Shares that know of two tokens, with a clock that the test sets. */
-function inCompany(): { shares: FairShares; clock: { ms: number } } {
+function inCompany(): { shares: FairScheduler; clock: { ms: number } } {
   const clock = { ms: 0 };
-  const shares = new FairShares(20, () => clock.ms);
+  const shares = new FairScheduler(20, () => clock.ms);
   for (const token of [SMALL, ADMIN]) shares.onRequest(pendingOf(token, SCAN));
   return { shares, clock };
 }

@@ -2,12 +2,12 @@ import type { CommandResult } from '@kvd/protocol';
 import { test } from 'tap';
 import type { Pending } from '../src/requests/pending.js';
 import type { Watcher } from '../src/watches/watcher.js';
-import { type Now, WatchStarts } from '../src/watches/watch-starts.js';
+import { type CurrentRevisionResult, WatchStarts } from '../src/watches/watch-starts.js';
 
 /** Where a watch begins that was asked for at revision 12, when this came in later and the question was repeated. */
 function beginWith(result: CommandResult): number {
   const begins: unknown[] = [];
-  let answer: (now: Now) => void = () => undefined;
+  let answer: (now: CurrentRevisionResult) => void = () => undefined;
   const starts = new WatchStarts(
     () => 12,
     (later) => {

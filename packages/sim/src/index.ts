@@ -17,12 +17,12 @@
 export { withRules } from './bugs/broken-cores.js';
 export { type Bug, wrap } from './bugs/bug.js';
 export { hunt, PLANTED_BUGS } from './bugs/index.js';
-export { ONCE_REAL_BUGS } from './bugs/once-real.js';
+export { REGRESSION_BUGS } from './bugs/regression-bugs.js';
 export { runSeeds } from './command/campaign.js';
 export { EXIT, main } from './command/main.js';
 export { lessonPlan } from './lessons/stage.js';
 export { ShownDisks, valueText } from './lessons/shown-disks.js';
 export type { Host } from './machine/host.js';
-export type { Parts } from './parts.js';
+export type { ReplicaOverrides } from './overrides.js';
 export { simulate, World } from './run/world.js';
 export { planOf, SCENARIOS } from './scenarios/index.js';

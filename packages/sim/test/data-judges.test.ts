@@ -11,10 +11,10 @@ import {
 } from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
 import { test } from 'tap';
-import { judgeRead } from '../src/judges/answers.js';
-import { judgeNumbers } from '../src/judges/numbers.js';
+import { checkRead } from '../src/judges/responses.js';
+import { checkSequenceNumbers } from '../src/judges/sequence-numbers.js';
 import { Ledger } from '../src/judges/ledger.js';
-import { type KnownStates, Told } from '../src/judges/told.js';
+import { type StatesView, MonotonicReadChecker } from '../src/judges/monotonic-reads.js';
 import { Reference } from '../src/reference/reference.js';
 import type { PlainRevision } from '../src/reference/versions.js';
 import { objects } from './support/objects.js';
@@ -61,26 +61,26 @@ test('a read of the past gets the value of its revision, and an error only for a
     message: '',
     outcome: 'not-done',
   });
-  judgeRead(reference, get(2), entry('b', 2), 3);
-  objects(t, 'past', () => judgeRead(reference, get(2), entry('a', 2), 3), 'another value');
+  checkRead(reference, get(2), entry('b', 2), 3);
+  objects(t, 'past', () => checkRead(reference, get(2), entry('a', 2), 3), 'another value');
   objects(
     t,
     'past',
-    () => judgeRead(reference, get(2), { type: 'entry', revision: 2, entry: null }, 3),
+    () => checkRead(reference, get(2), { type: 'entry', revision: 2, entry: null }, 3),
     'nothing, where there was an entry',
   );
-  judgeRead(reference, get(1), refused('KVD_COMPACTED'), 3);
+  checkRead(reference, get(1), refused('KVD_COMPACTED'), 3);
   objects(
     t,
     'past',
-    () => judgeRead(reference, get(2), refused('KVD_COMPACTED'), 3),
+    () => checkRead(reference, get(2), refused('KVD_COMPACTED'), 3),
     'compacted, though it is not',
   );
-  judgeRead(reference, get(9), refused('KVD_FUTURE_REVISION'), 3);
+  checkRead(reference, get(9), refused('KVD_FUTURE_REVISION'), 3);
   objects(
     t,
     'past',
-    () => judgeRead(reference, get(3), refused('KVD_FUTURE_REVISION'), 3),
+    () => checkRead(reference, get(3), refused('KVD_FUTURE_REVISION'), 3),
     'in the future, though somebody knew it',
   );
   t.end();
@@ -164,13 +164,13 @@ const done = (result: CommandResult): Response => ({ type: 'result', result });
 /** A judge for replicas where every command led to revision 5, compacted at 3, and that load their state when told. */
 function doors() {
   const time = { nowMs: 0, loads: 1 };
-  const states: KnownStates = {
+  const states: StatesView = {
     reachedWith: () => ({ revision: 5, compactRevision: 3 }),
     loadsOf: () => time.loads,
   };
   return {
     time,
-    judge: new Told(states, {
+    judge: new MonotonicReadChecker(states, {
       nowMs: () => time.nowMs,
       fastest: 1,
       tickMs: 20,
@@ -207,7 +207,7 @@ test('no replica tells anything older than it told before', (t) => {
 });
 
 test('refusals, events and progress tell of revisions, too', (t) => {
-  const tells = (name: string, tell: (judge: Told) => void, revision: number): void => {
+  const tells = (name: string, tell: (judge: MonotonicReadChecker) => void, revision: number): void => {
     const { judge } = doors();
     tell(judge);
     judge.asks(first, look())(seen(revision));
@@ -284,11 +284,15 @@ test('numbers of journals and queues have no gap, and nothing is in them twice',
   const place = (kind: string, number: number) => `kvd/queue/a/${kind}${String(number).padStart(16, '0')}`;
   const first = revision(1, [entry(1), 'one'], ['kvd/queue/a/job/x', 'job'], [place('ready/', 1), 'x']);
   const gone = revision(2, [entry(1), '']);
-  judgeNumbers([first, gone, revision(3, [entry(2), 'two'], [place(`later/${'7'.repeat(16)}-`, 2), 'y'])]);
-  objects(t, 'numbers', () => judgeNumbers([first, gone, revision(3, [entry(1), 'two'])]));
-  objects(t, 'numbers', () => judgeNumbers([first, revision(2, [entry(3), 'three'])]));
-  objects(t, 'numbers', () => judgeNumbers([first, revision(2, [place('ready/', 3), 'y'])]));
-  objects(t, 'numbers', () => judgeNumbers([first, revision(2, [entry(2), 'one'])]));
-  objects(t, 'numbers', () => judgeNumbers([first, revision(2, ['kvd/queue/a/job/y', 'job'])]));
+  checkSequenceNumbers([
+    first,
+    gone,
+    revision(3, [entry(2), 'two'], [place(`later/${'7'.repeat(16)}-`, 2), 'y']),
+  ]);
+  objects(t, 'numbers', () => checkSequenceNumbers([first, gone, revision(3, [entry(1), 'two'])]));
+  objects(t, 'numbers', () => checkSequenceNumbers([first, revision(2, [entry(3), 'three'])]));
+  objects(t, 'numbers', () => checkSequenceNumbers([first, revision(2, [place('ready/', 3), 'y'])]));
+  objects(t, 'numbers', () => checkSequenceNumbers([first, revision(2, [entry(2), 'one'])]));
+  objects(t, 'numbers', () => checkSequenceNumbers([first, revision(2, ['kvd/queue/a/job/y', 'job'])]));
   t.end();
 });

@@ -4,8 +4,8 @@ import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
 import { test } from 'tap';
 import { History } from '../src/judges/history.js';
-import { States } from '../src/judges/states.js';
-import { Votes } from '../src/judges/votes.js';
+import { StateChecker } from '../src/judges/states.js';
+import { ProtocolChecker } from '../src/judges/votes.js';
 import { objects } from './support/objects.js';
 
 const identity = (replicaId: number, life = 'a'): Identity => ({
@@ -24,8 +24,8 @@ const entry = (slot: number, at: Ballot, value: Value): LogEntry => ({
 const write = (...entries: LogEntry[]): Persist => ({ entries });
 
 /** Three replicas that founded a cluster in slot 1. */
-function founded(): Votes {
-  const votes = new Votes();
+function founded(): ProtocolChecker {
+  const votes = new ProtocolChecker();
   const configuration: Configuration = {
     clusterId: 'c'.repeat(32),
     alpha: 8,
@@ -149,7 +149,7 @@ test('a snapshot does not replace a state when the log no longer reaches back to
  * Chooses no-ops before `slot`, and in it a configuration that replaces the founding one, by the votes of
  * replicas 1 and 2.
  */
-function reconfigured(votes: Votes, slot: number, members: Configuration['members']): void {
+function reconfigured(votes: ProtocolChecker, slot: number, members: Configuration['members']): void {
   const configuration: Configuration = {
     clusterId: 'c'.repeat(32),
     alpha: 8,
@@ -161,12 +161,12 @@ function reconfigured(votes: Votes, slot: number, members: Configuration['member
   accepted(votes, [1, 2], slot, { type: 'configuration', configuration });
 }
 
-function accepted(votes: Votes, ids: readonly number[], slot: number, value: Value): void {
+function accepted(votes: ProtocolChecker, ids: readonly number[], slot: number, value: Value): void {
   for (const id of ids) votes.onWritten(identity(id), write(entry(slot, ballot(1), value)), 0);
 }
 
 /** The replica records the slots through `chosenThrough` as chosen, with their configurations. */
-function knows(votes: Votes, id: number, chosenThrough: number, life = 'a'): void {
+function knows(votes: ProtocolChecker, id: number, chosenThrough: number, life = 'a'): void {
   const configurations = [...votes.chain.from(1, chosenThrough)];
   votes.onWritten(identity(id, life), { entries: [], chosenThrough, configurations }, 0);
 }
@@ -231,7 +231,7 @@ test('a replica campaigns only if it was a voter, or if it knows no configuratio
 });
 
 test('where there is a witness, no log is cut above what a data voter holds', (t) => {
-  const votes = new Votes([3]);
+  const votes = new ProtocolChecker([3]);
   const configuration: Configuration = {
     clusterId: 'c'.repeat(32),
     alpha: 8,
@@ -279,7 +279,7 @@ const after = (appliedThrough: number, stateHash: string) => ({
 });
 
 test('replicas must agree on the results and the state of a slot, also after a snapshot', (t) => {
-  const states = new States(() => 100, 1);
+  const states = new StateChecker(() => 100, 1);
   states.onApplied(identity(1), 5, NOOP, [], after(5, 'h'));
   states.onApplied(identity(2), 5, NOOP, [], after(5, 'h'));
   objects(t, 'S12', () => states.onApplied(identity(3), 5, NOOP, [], after(5, 'other')));
@@ -302,7 +302,7 @@ test('a numbered mutation has one result, and cluster time does not run ahead', 
     type: 'batch',
     bytes: encodeBatch({ ballot: { counter: 1, replicaId: 1 }, clusterMs: 0, wallMs: 0, commands }),
   });
-  const states = new States(() => 100, 1);
+  const states = new StateChecker(() => 100, 1);
   states.onApplied(identity(1), 2, holding(command), [{ type: 'put', revision: 1 }], after(2, 'a'));
   states.onApplied(identity(1), 3, holding(command), [{ type: 'put', revision: 1 }], after(3, 'b'));
   states.onApplied(identity(1), 4, holding(bare), [{ type: 'put', revision: 2 }], after(4, 'c'));

@@ -3,11 +3,11 @@ import fs from 'node:fs';
 import { test } from 'tap';
 import type { Lesson } from '../../console/src/scenarios/lesson.js';
 import { PLANTED_BUGS } from '../src/bugs/index.js';
-import { LESSONS, tellLesson, type ToldLesson } from '../src/lessons/index.js';
+import { LESSONS, narrateLesson, type NarratedLesson } from '../src/lessons/index.js';
 import { said, Story } from '../src/lessons/story.js';
 
 /** The console can read what the simulator tells. */
-const asShown = (told: ToldLesson): Lesson => told;
+const asShown = (told: NarratedLesson): Lesson => told;
 
 const SHOWN = new URL('../../console/src/scenarios/lessons.json', import.meta.url);
 const shown = JSON.parse(fs.readFileSync(SHOWN, 'utf8')) as { readonly name: string }[];
@@ -31,7 +31,7 @@ test('the console shows these lessons', async (t) => {
 
 for (const lesson of LESSONS) {
   test(`“${lesson.title}”: the console shows what the simulator gives`, async (t) => {
-    const told = asShown(await tellLesson(lesson));
+    const told = asShown(await narrateLesson(lesson));
     t.same(
       JSON.parse(JSON.stringify(told)),
       shown.find(({ name }) => name === lesson.name),
@@ -54,7 +54,7 @@ for (const lesson of LESSONS) {
   test(`“${lesson.title}”: no replica with a wrong rule can play it`, async (t) => {
     const bug = PLANTED_BUGS.find(({ name }) => name === UNTRUE_WITH[lesson.name]);
     if (bug === undefined) throw new Error('no bug is named');
-    await t.rejects(tellLesson(lesson, bug), /not true|right answers|never came about/);
+    await t.rejects(narrateLesson(lesson, bug), /not true|right answers|never came about/);
   });
 }
 

@@ -7,8 +7,8 @@ import { test } from 'tap';
 import { VirtualClock } from '../src/run/clock.js';
 import { randomPlan } from '../src/plan/generate.js';
 import { Network } from '../src/network/network.js';
-import type { Station } from '../src/network/station.js';
-import { Journal } from '../src/run/journal.js';
+import type { NetworkNode } from '../src/network/network-node.js';
+import { RunJournal } from '../src/run/journal.js';
 import { formatIndices, parseOptions } from '../src/command/options.js';
 import { type Plan, select } from '../src/plan/plan.js';
 import { Progress } from '../src/command/progress.js';
@@ -108,7 +108,7 @@ test('a scenario has the replicas that it needs, faults and operations', (t) => 
 test('the journal tells runs apart by what happened, to whom and in which order', (t) => {
   const digest = (...marks: [number, number, number][]) => {
     const clock = new VirtualClock();
-    const journal = new Journal(clock, false);
+    const journal = new RunJournal(clock, false);
     for (const mark of marks) journal.mark(...mark);
     return journal.digest;
   };
@@ -140,7 +140,7 @@ function outcomeOf(plan: Plan, fails: boolean): Outcome {
 }
 
 /** `heard` gets the length of each frame that arrives. */
-const machine = (number: number, level = 0, heard: number[] = []): Station => ({
+const machine = (number: number, level = 0, heard: number[] = []): NetworkNode => ({
   number,
   id: number,
   identity: { replicaId: number, incarnation: `${number}` },
@@ -166,7 +166,7 @@ test('an urgent frame may overtake long ones, unless a machine is too old for th
     weather,
     clock,
     new Random(1),
-    new Journal(clock, false),
+    new RunJournal(clock, false),
     false,
     false,
   );
@@ -197,7 +197,7 @@ test('a long frame is seen arriving until its sender dies or the connection ends
   const [one, two, three] = [machine(1), machine(2), machine(3)] as const;
   const weather = { loss: 0, duplication: 0, reordering: 0, delayMs: 100, jitterMs: 0 };
   const random = new Random(1);
-  const journal = new Journal(clock, false);
+  const journal = new RunJournal(clock, false);
   const network = new Network([one, two, three], weather, clock, random, journal, false, true);
   const pass = (ms: number): void => {
     const untilMs = clock.nowMs + ms;

@@ -32,7 +32,7 @@ import {
 import type { WebSocket } from 'ws';
 import type { TlsDialler } from './client-tls.js';
 import { type CheckedConnection, LivenessCheck, type LivenessLimits } from './liveness.js';
-import { DialDeadline } from './dialling.js';
+import { DialDeadline } from './dialing.js';
 import { FrameCoalescer } from './frame-coalescer.js';
 import { asBytes, clientOptions, CLOSE, dialWebSocket } from './ws-conventions.js';
 
@@ -75,9 +75,9 @@ const LIVENESS: LivenessLimits = {
 
 const REFUSAL_BYTES_MAX = 16 * 1024;
 /** How long close() waits for the replica's close frame. */
-const GOODBYE_MS = 250;
+const CLOSE_TIMEOUT_MS = 250;
 /** An address that needs no DNS lookup. */
-const NO_NAME = '127.0.0.1:1';
+const PLACEHOLDER_ADDRESS = '127.0.0.1:1';
 
 export class ClientSocket implements ServerFrameHandler {
   private readonly coalescer = new FrameCoalescer(CLIENT_FRAME_BYTES_MAX, (frame) => this.ws?.send(frame));
@@ -96,8 +96,8 @@ export class ClientSocket implements ServerFrameHandler {
     private readonly options: ClientSocketOptions,
     private readonly events: ClientSocketEvents,
   ) {
-    const dialled = options.pipe === undefined ? address : NO_NAME;
-    this.deadline = new DialDeadline(dialled, options.handshakeTimeoutMs, (reason) =>
+    const dialed = options.pipe === undefined ? address : PLACEHOLDER_ADDRESS;
+    this.deadline = new DialDeadline(dialed, options.handshakeTimeoutMs, (reason) =>
       this.fail(unavailable(`${address} ${reason}`)),
     );
     this.ws = this.dial();
@@ -156,7 +156,7 @@ export class ClientSocket implements ServerFrameHandler {
     try {
       const options = {
         ...clientOptions(CLIENT_FRAME_BYTES_MAX, this.deadline),
-        closeTimeout: GOODBYE_MS,
+        closeTimeout: CLOSE_TIMEOUT_MS,
         headers: tokenHeaders(this.options.token ?? ''),
         ...(pipe !== undefined && { createConnection: () => connect(pipe) }),
       };

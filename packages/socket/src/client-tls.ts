@@ -27,13 +27,13 @@ export interface TlsOptions {
 /** Returns the options of a new connection. It never throws. */
 export type TlsDialler = () => ConnectionOptions;
 
-type Part = 'ca' | 'cert' | 'key';
-const PARTS: readonly Part[] = ['ca', 'cert', 'key'];
+type PemOption = 'ca' | 'cert' | 'key';
+const PEM_OPTIONS: readonly PemOption[] = ['ca', 'cert', 'key'];
 
 /**
  * @throws Error when a file cannot be read, or is not a certificate or key. The message begins with the option's name.
  */
-export function tlsDialler(options: TlsOptions): TlsDialler {
+export function tlsDialer(options: TlsOptions): TlsDialler {
   const { serverName } = options;
   if ((options.cert === undefined) !== (options.key === undefined))
     throw new Error(
@@ -44,7 +44,7 @@ export function tlsDialler(options: TlsOptions): TlsDialler {
   return () => {
     try {
       const now = readAll(options);
-      if (PARTS.some((part) => now[part] !== pems[part])) {
+      if (PEM_OPTIONS.some((part) => now[part] !== pems[part])) {
         secureContext = contextOf(now);
         pems = now;
       }
@@ -62,11 +62,11 @@ export function tlsDialler(options: TlsOptions): TlsDialler {
   };
 }
 
-type Pems = { readonly [P in Part]?: string };
+type Pems = { readonly [P in PemOption]?: string };
 
 function readAll(options: TlsOptions): Pems {
-  const pems: { [P in Part]?: string } = {};
-  for (const part of PARTS) {
+  const pems: { [P in PemOption]?: string } = {};
+  for (const part of PEM_OPTIONS) {
     const given = options[part];
     if (given !== undefined) pems[part] = pemOf(part, given);
   }
@@ -74,7 +74,7 @@ function readAll(options: TlsOptions): Pems {
 }
 
 /** Text without a PEM header is the path of a file. */
-function pemOf(part: Part, given: string | Uint8Array): string {
+function pemOf(part: PemOption, given: string | Uint8Array): string {
   const text = typeof given === 'string' ? given : Buffer.from(given).toString('latin1');
   if (text.includes('-----BEGIN ')) return text;
   if (typeof given !== 'string') throw new Error(`${part}: this is not PEM`);
@@ -96,7 +96,7 @@ function contextOf(pems: Pems): SecureContext {
   return checked('key', () => createSecureContext({ ...pems }));
 }
 
-function checked<T>(part: Part, parse: () => T): T {
+function checked<T>(part: PemOption, parse: () => T): T {
   try {
     return parse();
   } catch (error) {

@@ -1,7 +1,7 @@
 export * from './client-socket.js';
-export { type TlsDialler, tlsDialler, type TlsOptions } from './client-tls.js';
+export { type TlsDialler, tlsDialer, type TlsOptions } from './client-tls.js';
 export * from './liveness.js';
-export { DialDeadline } from './dialling.js';
+export { DialDeadline } from './dialing.js';
 export { FrameCoalescer } from './frame-coalescer.js';
 export { exactSteadyMs, steadyMs } from './steady-clock.js';
 export * from './ws-conventions.js';

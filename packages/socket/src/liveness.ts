@@ -60,10 +60,10 @@ export class LivenessCheck {
       entry.tick(this.limits);
       unfinishedBytes += entry.unfinishedBytes;
     }
-    if (unfinishedBytes > this.limits.unfinishedBytesMax) this.cutLargest(unfinishedBytes);
+    if (unfinishedBytes > this.limits.unfinishedBytesMax) this.closeLargest(unfinishedBytes);
   }
 
-  private cutLargest(unfinishedBytes: number): void {
+  private closeLargest(unfinishedBytes: number): void {
     let excess = unfinishedBytes - this.limits.unfinishedBytesMax;
     for (const entry of [...this.entries].sort((a, b) => b.unfinishedBytes - a.unfinishedBytes)) {
       if (excess <= 0) return;

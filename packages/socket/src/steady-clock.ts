@@ -23,7 +23,7 @@ const SOURCES: ClockSources = {
   uptimeMs: process.platform === 'linux' ? () => os.uptime() * 1_000 : null,
 };
 
-const LOOK_EVERY_MS = 1_000;
+const CHECK_EVERY_MS = 1_000;
 /** The two clocks differ by less than this unless there was a sleep or the wall clock was set. */
 const WALL_DRIFT_MS = 50;
 /** Without /proc, uptime has a resolution of one second. A smaller difference is not a sleep. */
@@ -31,7 +31,7 @@ const SLEEP_MS_MIN = 1_100;
 
 export class SteadyClock {
   private sleptMs = 0;
-  private lookedMs = Number.NEGATIVE_INFINITY;
+  private checkedMs = Number.NEGATIVE_INFINITY;
   private wallAheadMs = 0;
   /** The offset of uptime from the monotonic clock at startup, or null if uptime is not used. */
   private readonly uptimeAheadMs: number | null;
@@ -52,8 +52,11 @@ export class SteadyClock {
   exact(): number {
     const nowMs = this.sources.monotonicMs();
     const wallAheadMs = this.sources.wallMs() - nowMs;
-    if (nowMs - this.lookedMs >= LOOK_EVERY_MS || Math.abs(wallAheadMs - this.wallAheadMs) > WALL_DRIFT_MS) {
-      this.lookedMs = nowMs;
+    if (
+      nowMs - this.checkedMs >= CHECK_EVERY_MS ||
+      Math.abs(wallAheadMs - this.wallAheadMs) > WALL_DRIFT_MS
+    ) {
+      this.checkedMs = nowMs;
       this.wallAheadMs = wallAheadMs;
       this.look();
     }

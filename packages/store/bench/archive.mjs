@@ -9,13 +9,13 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import {
-  ArchiveFolder,
+  ArchiveDirectory,
   BackupWriter,
   baseName,
   bringBack,
   encodeLogItem,
   openDirectory,
-  PartBuilder,
+  SegmentBuilder,
 } from '../dist/index.js';
 
 const [keys = 300_000, writes = 180_000] = process.argv.slice(2).map(Number);
@@ -65,7 +65,7 @@ const apply = async (value) => {
   state.freeze();
   await promised((done) => state.writeFrozen(done));
 };
-const folder = new ArchiveFolder(path.join(place, 'archive'));
+const folder = new ArchiveDirectory(path.join(place, 'archive'));
 await folder.create();
 await folder.found(CLUSTER);
 
@@ -99,7 +99,7 @@ await timed(`${writes} writes logged`, async () => {
     version: '1',
     firstSlot: state.appliedThrough + 1,
   };
-  let part = new PartBuilder(encodeLogItem(origin));
+  let part = new SegmentBuilder(encodeLogItem(origin));
   for (let i = 0; i < writes / PUTS; i += 1) {
     const value = puts(PUTS, () => Math.floor(Math.random() * keys));
     await apply(value);

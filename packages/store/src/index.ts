@@ -11,7 +11,7 @@ export {
   StoreError,
   type StoreErrorKind,
 } from './errors.js';
-export { isUnreadable } from './readable.js';
+export { isUnreadable } from './read-retry.js';
 
 export { asPromise } from './as-promise.js';
 

@@ -45,7 +45,12 @@ export function run<T>(store: Deferring, steps: Steps<T>, done: Done<T>): void {
 }
 
 /** Runs the coroutine once all earlier ones in the queue have finished. */
-export function runInTurn<T>(queue: SerialQueue, store: Deferring, steps: Steps<T>, done: Done<T>): void {
+export function runInSerialQueue<T>(
+  queue: SerialQueue,
+  store: Deferring,
+  steps: Steps<T>,
+  done: Done<T>,
+): void {
   queue.run((release) =>
     run(store, steps, (error, result) => {
       release();

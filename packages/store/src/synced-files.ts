@@ -1,6 +1,6 @@
 /** Writes and fsyncs files and directories, so that they survive a power failure. */
 import { fsyncSync, writeFileSync } from 'node:fs';
-import { withFile } from './readable.js';
+import { withFile } from './read-retry.js';
 
 /** A new file is durable only once its directory has been synced too. */
 export function writeSynced(path: string, bytes: Buffer): void {

@@ -5,7 +5,7 @@ import { type Test, test } from 'tap';
 import { type Durability, durabilityOf, type Runtime } from '../src/durability.js';
 import { LevelStore } from '../src/leveldb/level-store.js';
 import { levelOptions } from '../src/running/index.js';
-import { DiskAheadFile, SECTOR_BYTES } from '../src/running/log/ahead-file.js';
+import { DiskWalFile, SECTOR_BYTES } from '../src/running/log/wal-file.js';
 import { call, scratch } from './helpers.js';
 
 const LINUX: Runtime = { platform: 'linux', versions: { node: '22.0.0' } };
@@ -93,7 +93,7 @@ test('the write-ahead file relies on O_DSYNC only in Node.js on Linux', async (t
     const folder = scratch(t);
     const path = join(folder, 'AHEAD');
     const drive = new ObservedDrive(runtime, () => readFileSync(path).indexOf(VOTE) === SECTOR_BYTES);
-    const file = new DiskAheadFile(folder, drive.durability);
+    const file = new DiskWalFile(folder, drive.durability);
     file.make();
     await call<void>((done) => file.write(Buffer.alloc(SECTOR_BYTES, VOTE), SECTOR_BYTES, done));
     t.same(drive.events, runtime === LINUX ? [] : IN_ORDER, JSON.stringify(runtime));

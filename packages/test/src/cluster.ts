@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Wire } from './wire.js';
+import { PartitionProxy } from './partition-proxy.js';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
@@ -57,13 +57,13 @@ export async function startCluster(options: ClusterOptions = {}): Promise<TestCl
 export class TestCluster {
   readonly #replicas: readonly Replica[];
   /** The connections between replicas: `1-2` is the one from the first replica to the second. */
-  readonly #wires: ReadonlyMap<string, Wire>;
+  readonly #wires: ReadonlyMap<string, PartitionProxy>;
   /** The data directory of each replica. If the test process is killed, each replica removes its own. */
   readonly #directories: readonly string[];
 
   private constructor(
     replicas: readonly Replica[],
-    wires: ReadonlyMap<string, Wire>,
+    wires: ReadonlyMap<string, PartitionProxy>,
     directories: readonly string[],
   ) {
     this.#replicas = replicas;
@@ -76,10 +76,10 @@ export class TestCluster {
     const ports = await freePorts(count);
     const directories = await Promise.all(ports.map(() => mkdtemp(path.join(tmpdir(), 'kvd-test-'))));
     const ids = ports.map((_, index) => index + 1);
-    const wires = new Map<string, Wire>();
+    const wires = new Map<string, PartitionProxy>();
     for (const from of ids)
       for (const [index, port] of ports.entries())
-        if (index + 1 !== from) wires.set(`${from}-${index + 1}`, await Wire.to(port));
+        if (index + 1 !== from) wires.set(`${from}-${index + 1}`, await PartitionProxy.to(port));
     const peers = ports.map((port, index) => `${index + 1}=${HOST}:${port}`).join(',');
     const replicas = ports.map((port, index) => {
       const id = index + 1;
@@ -129,7 +129,7 @@ export class TestCluster {
     let leader = 0;
     await this.#until(TIMEOUT_MS, 'a leader', async () => {
       const running = this.#replicas.filter(({ isRunning }) => isRunning);
-      const all = await Promise.all(running.map(({ port }) => ask(port, '/v1/status')));
+      const all = await Promise.all(running.map(({ port }) => getJson(port, '/v1/status')));
       // A partitioned replica may briefly still consider itself the leader. The others report a higher ballot.
       const roundOf = (status: Status | null): number => Number.parseInt(String(status?.['ballot']), 10) || 0;
       const highest = Math.max(...all.map(roundOf));
@@ -203,9 +203,9 @@ export class TestCluster {
     return replica;
   }
 
-  async #until(timeoutMs: number, what: string, isSo: () => Promise<boolean>): Promise<void> {
+  async #until(timeoutMs: number, what: string, condition: () => Promise<boolean>): Promise<void> {
     const deadlineMs = performance.now() + timeoutMs;
-    while (!(await isSo())) {
+    while (!(await condition())) {
       const ended = this.#replicas.find(({ exitCode }) => exitCode !== null && exitCode !== 0);
       if (ended !== undefined || performance.now() > deadlineMs) {
         const logs = this.#replicas.map(({ id, log }) => `replica ${id}:\n${log}`).join('\n');
@@ -217,11 +217,11 @@ export class TestCluster {
 }
 
 async function isReady(port: number): Promise<boolean> {
-  return (await ask(port, '/readyz')) !== null;
+  return (await getJson(port, '/readyz')) !== null;
 }
 
 /** Resolves with null unless the response has status 200. Loading `fetch` would take longer than the request. */
-function ask(port: number, target: string): Promise<Status | null> {
+function getJson(port: number, target: string): Promise<Status | null> {
   return new Promise((resolve) => {
     const request = get({ host: HOST, port, path: target, agent: false, timeout: 1_000 }, (response) => {
       const isOk = response.statusCode === 200;

@@ -195,7 +195,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   onRequest(requestId: number, request: Request): void {
-    if (!this.takes('a request')) return;
+    if (!this.accepts('a request')) return;
     if (this.unanswered.has(requestId))
       throw new KvdError('KVD_BAD_FRAME', `request id ${requestId} is in use`);
     const bytes = request.type === 'mutate' ? request.command.length : 0;
@@ -210,18 +210,18 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   onInvalidRequest(requestId: number, error: KvdError): void {
-    if (!this.takes('a request')) return;
+    if (!this.accepts('a request')) return;
     this.answer(requestId, errorResponse(error.code, error.message));
   }
 
   onInvalidWatch(watchId: number, { code, message }: KvdError): void {
-    if (!this.takes('a watch')) return;
+    if (!this.accepts('a watch')) return;
     this.beginWatch(watchId);
     this.tell(watchId, { type: 'ended', code, message, resumeRevision: 0 });
   }
 
   onWatch(watchId: number, request: WatchRequest): void {
-    if (!this.takes('a watch')) return;
+    if (!this.accepts('a watch')) return;
     const { watchesMax } = this.listener.limits;
     const isFull = this.watches.size >= watchesMax;
     this.beginWatch(watchId);
@@ -240,7 +240,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   onUnwatch(watchId: number): void {
-    if (!this.takes('an unwatch')) return;
+    if (!this.accepts('an unwatch')) return;
     // The watch may have ended while the client's message was in flight.
     if (this.watches.delete(watchId)) this.listener.handler.onUnwatch(this, watchId);
   }
@@ -265,7 +265,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
    * Returns false if the connection has ended.
    * @throws KvdError KVD_BAD_FRAME: no hello has been received yet
    */
-  private takes(what: string): boolean {
+  private accepts(what: string): boolean {
     if (this.phase === 'handshake') throw new KvdError('KVD_BAD_FRAME', `${what} before the hello`);
     return this.phase === 'open';
   }
@@ -283,7 +283,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     } catch (error) {
       this.refuse(asRefusal(error));
     }
-    this.holdBack();
+    this.applyBackpressure();
   }
 
   /** Admission control: returns why a request cannot be accepted, or null if it was admitted. */
@@ -327,14 +327,14 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   private sendFrame(frame: Uint8Array): void {
     if (this.ws.readyState !== WebSocket.OPEN) return;
     this.ws.send(frame, this.onSent);
-    this.holdBack();
+    this.applyBackpressure();
   }
 
   private readonly onSent = (): void => {
     if (this.ws.isPaused && this.bufferedBytes < this.listener.limits.bufferedSoftBytes / 2) this.ws.resume();
   };
 
-  private holdBack(): void {
+  private applyBackpressure(): void {
     if (
       this.phase === 'open' &&
       !this.ws.isPaused &&

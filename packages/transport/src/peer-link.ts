@@ -33,7 +33,7 @@ import {
   checkPeerHello,
   numberIn,
   type PeerHost,
-  type PeerSaid,
+  type PeerHandshake,
   type PeerTls,
 } from './peer-rules.js';
 
@@ -45,26 +45,26 @@ export interface PeerLinkHost extends PeerHost {
    *
    * @throws KvdError KVD_BAD_FRAME: the bytes are not valid
    */
-  onAhead(peer: PeerSaid, bytes: Uint8Array): void;
+  onAhead(peer: PeerHandshake, bytes: Uint8Array): void;
   /** The peer has detected a duplicate incarnation: two processes run on copies of this replica's directory. */
   onTwin(reason: string): void;
   /** A replica of this cluster other than the dialed one has answered. */
-  onOther(peer: PeerSaid, address: string): void;
+  onOther(peer: PeerHandshake, address: string): void;
 }
 
-type State =
+type LinkState =
   | { readonly phase: 'waiting'; readonly timer: NodeJS.Timeout }
   | { readonly phase: 'dialling'; readonly ws: WebSocket; readonly deadline: DialDeadline }
   | {
       readonly phase: 'up';
       readonly ws: WebSocket;
-      readonly peer: PeerSaid;
+      readonly peer: PeerHandshake;
       readonly stable: NodeJS.Timeout;
     }
   | { readonly phase: 'closed' };
 
 /** The counters for one peer, across all its connections since it was first known. */
-export const NOTHING_COUNTED = {
+export const ZERO_PEER_COUNTS = {
   /** A frame is one ws message, which holds one or more messages of the protocol. */
   framesSent: 0,
   messagesSent: 0,
@@ -77,13 +77,13 @@ export const NOTHING_COUNTED = {
   droppedFull: 0,
 };
 
-export type PeerCounts = typeof NOTHING_COUNTED;
+export type PeerCounts = typeof ZERO_PEER_COUNTS;
 
 /** With this much in flight the link is late. At 1 MB per second, that takes 65 ms to send. */
 const LATE_BYTES = 64 * 1024;
 
 export class PeerLink {
-  private state: State;
+  private state: LinkState;
   /** The bytes sent on this connection: in total, before the last ping, and known to be read by the peer. */
   private flow = { sent: 0, pinged: 0, read: 0 };
   private readonly coalescer = new FrameCoalescer(PEER_FRAME_BYTES_MAX, (frame) => this.sendFrame(frame));
@@ -167,7 +167,7 @@ export class PeerLink {
   }
 
   /** The peer's handshake from when the link came up, or null while it is down. */
-  get peer(): PeerSaid | null {
+  get peer(): PeerHandshake | null {
     return this.state.phase === 'up' ? this.state.peer : null;
   }
 
@@ -184,7 +184,7 @@ export class PeerLink {
     if (state.phase === 'up' || state.phase === 'dialling') state.ws.close(CLOSE.stopping, 'stopping');
   }
 
-  private dial(): State {
+  private dial(): LinkState {
     const { limits } = this.host;
     const tls = this.triesPlain ? null : this.host.tls;
     this.triesPlain = false;
@@ -258,8 +258,8 @@ export class PeerLink {
     if (this.isCurrent(ws) && tls?.acceptsPlain) this.triesPlain = true;
   }
 
-  private wait(): State {
-    const dial = (): State => (this.state = this.dial());
+  private wait(): LinkState {
+    const dial = (): LinkState => (this.state = this.dial());
     if (this.triesPlain) return { phase: 'waiting', timer: setTimeout(dial, 0) };
     const { backoffMinMs, backoffMaxMs } = this.host.limits;
     const fullMs = Math.min(backoffMaxMs, backoffMinMs * 2 ** Math.min(this.failures, 16));
@@ -272,7 +272,7 @@ export class PeerLink {
   private onMessage(ws: WebSocket, socket: Duplex | null, bytes: Uint8Array, level: number): void {
     const state = this.state;
     if (!this.isCurrent(ws)) return;
-    let peer: PeerSaid;
+    let peer: PeerHandshake;
     try {
       if (state.phase === 'up') {
         this.host.onAhead(state.peer, bytes);
@@ -340,7 +340,7 @@ export class PeerLink {
   }
 
   /** Stops the timer of a state. */
-  private leave(state: State): void {
+  private leave(state: LinkState): void {
     if (state.phase === 'waiting') clearTimeout(state.timer);
     else if (state.phase === 'dialling') state.deadline.clear();
     else if (state.phase === 'up') clearTimeout(state.stable);

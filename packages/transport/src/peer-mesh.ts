@@ -15,7 +15,7 @@ import type { ClusterId, Identity, Incarnation, ReplicaId } from '@kvd/paxos';
 import { AHEAD_LEVEL, KvdError, LEVEL, PEER_FRAME_BYTES_MAX, PROTOCOL_VERSION } from '@kvd/protocol';
 import {
   LEVEL_HEADER,
-  type PeerPlaces,
+  type PeerAddresses,
   type Random,
   type Trace,
   type Transport,
@@ -24,17 +24,17 @@ import {
 import { WebSocketServer } from 'ws';
 import { CLOSE, LivenessCheck, refuseUpgrade, serverOptions } from '@kvd/socket';
 import { LogLimiter } from './log-limits.js';
-import { PeerInlet, type PeerInletHost } from './peer-inlet.js';
+import { InboundPeerConnection, type InboundPeerConnectionHost } from './inbound-peer-connection.js';
 import {
   DEFAULT_PEER_LIMITS,
   hasCertificate,
   type PeerLimits,
-  type PeerSaid,
+  type PeerHandshake,
   type PeerTls,
   type Refusal,
 } from './peer-rules.js';
-import { NOTHING_COUNTED, type PeerCounts, PeerLink, type PeerLinkHost } from './peer-link.js';
-import { type TwinReport, Twins } from './twins.js';
+import { ZERO_PEER_COUNTS, type PeerCounts, PeerLink, type PeerLinkHost } from './peer-link.js';
+import { type DuplicateIncarnationReport, DuplicateIncarnationDetector } from './duplicate-incarnations.js';
 
 export interface PeerMeshOptions {
   readonly identity: Identity;
@@ -54,7 +54,7 @@ export interface PeerMeshOptions {
   /** Called when the other end of an inbound connection has identified itself as a replica. */
   readonly onProven?: (socket: Duplex) => void;
   /** Called when a replica of another cluster has dialed this replica as one of its members. */
-  readonly onRival?: (theirs: PeerSaid) => void;
+  readonly onRival?: (theirs: PeerHandshake) => void;
   /** The source of jitter for the reconnect backoff. */
   readonly random?: Random;
 }
@@ -72,7 +72,7 @@ export interface PeerStats extends Readonly<PeerCounts> {
 }
 
 const CUT_OFF = 'cut off on purpose';
-const NONE: ReadonlyMap<Incarnation, PeerInlet> = new Map();
+const NONE: ReadonlyMap<Incarnation, InboundPeerConnection> = new Map();
 
 export class PeerMesh implements Transport {
   private readonly limits: PeerLimits;
@@ -87,10 +87,10 @@ export class PeerMesh implements Transport {
    */
   private expected = new Set<ReplicaId>();
   /** All inbound connections. `established` holds the current one for each incarnation. */
-  private readonly inlets = new Set<PeerInlet>();
-  private readonly established = new Map<ReplicaId, Map<Incarnation, PeerInlet>>();
-  private readonly host: PeerLinkHost & PeerInletHost;
-  private readonly twins: Twins;
+  private readonly inbounds = new Set<InboundPeerConnection>();
+  private readonly established = new Map<ReplicaId, Map<Incarnation, InboundPeerConnection>>();
+  private readonly host: PeerLinkHost & InboundPeerConnectionHost;
+  private readonly twins: DuplicateIncarnationDetector;
   /** Why peers ignore this replica, and when a peer reported that. */
   private refused = { reason: '', atMs: 0 };
   private clusterId: ClusterId;
@@ -99,7 +99,7 @@ export class PeerMesh implements Transport {
   private cutOff = false;
   private cut: ReadonlySet<ReplicaId> = new Set();
   /** The peers that setPeers() was last called with. */
-  private named: readonly PeerPlaces[] = [];
+  private named: readonly PeerAddresses[] = [];
 
   constructor(private readonly options: PeerMeshOptions) {
     this.limits = { ...DEFAULT_PEER_LIMITS, ...options.limits };
@@ -107,12 +107,12 @@ export class PeerMesh implements Transport {
     this.logLimiter = new LogLimiter(this.limits.logIntervalMs);
     this.clusterId = options.clusterId;
     this.host = this.createHost();
-    this.twins = new Twins({
+    this.twins = new DuplicateIncarnationDetector({
       aloneMs: this.limits.twinAloneMs,
       isLeading: () => options.handler.isLeading(),
-      readmit: (inlet, peer, isLost) => {
-        inlet.isMuted = false;
-        if (inlet.theirs !== null) this.listen(peer, inlet.theirs);
+      readmit: (inbound, peer, isLost) => {
+        inbound.isMuted = false;
+        if (inbound.theirs !== null) this.listen(peer, inbound.theirs);
         if (isLost) options.handler.onTwinGone(peer);
       },
       log: (...line) => this.host.log(...line),
@@ -131,7 +131,7 @@ export class PeerMesh implements Transport {
 
   sendAhead(to: ReplicaId, bytes: Uint8Array): boolean {
     const peer = this.isLate(to) ? this.links.get(to)?.peer : null;
-    if (!peer || !this.inletsOf(to).get(peer.incarnation)?.sendAhead(bytes)) return false;
+    if (!peer || !this.inboundsOf(to).get(peer.incarnation)?.sendAhead(bytes)) return false;
     const counts = this.countsOf(to);
     counts.framesSent += 1;
     counts.messagesSent += 1;
@@ -141,8 +141,8 @@ export class PeerMesh implements Transport {
 
   arriving(): ReplicaId[] {
     const ids: ReplicaId[] = [];
-    for (const [id, inlets] of this.established) {
-      for (const inlet of inlets.values()) if (!inlet.isMuted && inlet.isArriving()) ids.push(id);
+    for (const [id, inbounds] of this.established) {
+      for (const inbound of inbounds.values()) if (!inbound.isMuted && inbound.isArriving()) ids.push(id);
     }
     return ids;
   }
@@ -161,7 +161,7 @@ export class PeerMesh implements Transport {
     if (isCutOff) this.setPeers([]);
     this.cutOff = isCutOff;
     this.setPeers(named);
-    if (isCutOff) for (const inlet of this.inlets) inlet.close(CLOSE.stopping, CUT_OFF);
+    if (isCutOff) for (const inbound of this.inbounds) inbound.close(CLOSE.stopping, CUT_OFF);
   }
 
   /** The peers from which this replica is deliberately partitioned: no connection to or from them is opened or kept. */
@@ -173,11 +173,11 @@ export class PeerMesh implements Transport {
     if (this.closed) return;
     this.cut = ids;
     this.setPeers(this.named);
-    for (const inlet of this.inlets)
-      if (inlet.peer !== null && ids.has(inlet.peer.replicaId)) inlet.close(CLOSE.stopping, CUT_OFF);
+    for (const inbound of this.inbounds)
+      if (inbound.peer !== null && ids.has(inbound.peer.replicaId)) inbound.close(CLOSE.stopping, CUT_OFF);
   }
 
-  setPeers(peers: readonly PeerPlaces[]): void {
+  setPeers(peers: readonly PeerAddresses[]): void {
     if (this.closed) return;
     this.named = peers;
     if (this.cutOff) return;
@@ -185,19 +185,19 @@ export class PeerMesh implements Transport {
     for (const id of this.cut) wanted.delete(id);
     wanted.delete(this.options.identity.replicaId);
     for (const [id, link] of this.links) {
-      const places = wanted.get(id);
-      if (places !== undefined && link.looksAt(places)) continue;
+      const addresses = wanted.get(id);
+      if (addresses !== undefined && link.looksAt(addresses)) continue;
       link.close();
       this.links.delete(id);
-      if (places === undefined) this.counts.delete(id);
+      if (addresses === undefined) this.counts.delete(id);
     }
-    const isExpected = (id: ReplicaId): boolean => this.expected.has(id) || this.inletsOf(id).size === 0;
+    const isExpected = (id: ReplicaId): boolean => this.expected.has(id) || this.inboundsOf(id).size === 0;
     this.expected = new Set([...wanted.keys()].filter(isExpected));
-    for (const [id, places] of wanted) this.dial(id, places);
+    for (const [id, addresses] of wanted) this.dial(id, addresses);
   }
 
-  private dial(id: ReplicaId, places: readonly string[]): void {
-    if (!this.links.has(id)) this.links.set(id, new PeerLink(this.host, id, places, this.countsOf(id)));
+  private dial(id: ReplicaId, addresses: readonly string[]): void {
+    if (!this.links.has(id)) this.links.set(id, new PeerLink(this.host, id, addresses, this.countsOf(id)));
   }
 
   setCluster(clusterId: ClusterId, level: number): void {
@@ -205,7 +205,7 @@ export class PeerMesh implements Transport {
     this.clusterId = clusterId;
     this.clusterLevel = level;
     for (const link of this.links.values()) link.recheck();
-    for (const inlet of this.inlets) inlet.recheck();
+    for (const inbound of this.inbounds) inbound.recheck();
   }
 
   /** Accepts or refuses an upgrade request to /peer. */
@@ -217,7 +217,7 @@ export class PeerMesh implements Transport {
       return;
     }
     this.server.handleUpgrade(request, socket, head, (ws) => {
-      this.inlets.add(new PeerInlet(this.host, ws, socket, request));
+      this.inbounds.add(new InboundPeerConnection(this.host, ws, socket, request));
     });
   }
 
@@ -225,11 +225,11 @@ export class PeerMesh implements Transport {
     if (this.closed) return 'stopping';
     if (this.cutOff) return CUT_OFF;
     if (!hasCertificate(socket)) return 'a replica must show a certificate';
-    return this.inlets.size >= this.limits.incomingMax ? 'too many connections' : null;
+    return this.inbounds.size >= this.limits.incomingMax ? 'too many connections' : null;
   }
 
   /** Duplicate incarnations: pairs of processes that run as one replica. */
-  get twinReports(): readonly TwinReport[] {
+  get twinReports(): readonly DuplicateIncarnationReport[] {
     return this.twins.reports;
   }
 
@@ -247,7 +247,7 @@ export class PeerMesh implements Transport {
       id,
       address,
       connected,
-      incoming: this.inletsOf(id).size > 0,
+      incoming: this.inboundsOf(id).size > 0,
       bufferedBytes,
       ...this.countsOf(id),
     }));
@@ -261,12 +261,12 @@ export class PeerMesh implements Transport {
     this.closed = true;
     this.twins.close();
     for (const link of this.links.values()) link.close();
-    for (const inlet of this.inlets) inlet.close(CLOSE.stopping, 'stopping');
+    for (const inbound of this.inbounds) inbound.close(CLOSE.stopping, 'stopping');
     this.liveness.close();
     this.server.close();
   }
 
-  private createHost(): PeerLinkHost & PeerInletHost {
+  private createHost(): PeerLinkHost & InboundPeerConnectionHost {
     const { identity, address, founding, trace } = this.options;
     const { random = Math.random, level = LEVEL, tls = null } = this.options;
     return {
@@ -288,15 +288,15 @@ export class PeerMesh implements Transport {
       admit: (peer) => this.admit(peer),
       onProven: (socket) => this.options.onProven?.(socket),
       onRival: (theirs) => this.options.onRival?.(theirs),
-      onEstablished: (inlet, peer, theirs) => this.onEstablished(inlet, peer, theirs),
+      onEstablished: (inbound, peer, theirs) => this.onEstablished(inbound, peer, theirs),
       onFrame: (peer, bytes) => this.onFrame(peer, bytes),
       onAhead: ({ replicaId, incarnation, level }, bytes) => {
         if (level < AHEAD_LEVEL)
           throw new KvdError('KVD_BAD_FRAME', 'the peer sent a message on a connection that only we send on');
-        const inlet = this.inletsOf(replicaId).get(incarnation);
-        if (inlet?.isAlive() && !inlet.isMuted) this.onFrame({ replicaId, incarnation }, bytes);
+        const inbound = this.inboundsOf(replicaId).get(incarnation);
+        if (inbound?.isAlive() && !inbound.isMuted) this.onFrame({ replicaId, incarnation }, bytes);
       },
-      onClosed: (inlet) => this.onInletClosed(inlet),
+      onClosed: (inbound) => this.onInboundClosed(inbound),
       onTwin: (reason) => {
         this.refused = { reason, atMs: performance.now() };
       },
@@ -321,12 +321,12 @@ export class PeerMesh implements Transport {
   }
 
   private countsOf(id: ReplicaId): PeerCounts {
-    const counts = this.counts.get(id) ?? { ...NOTHING_COUNTED };
+    const counts = this.counts.get(id) ?? { ...ZERO_PEER_COUNTS };
     this.counts.set(id, counts);
     return counts;
   }
 
-  private inletsOf(id: ReplicaId): ReadonlyMap<Incarnation, PeerInlet> {
+  private inboundsOf(id: ReplicaId): ReadonlyMap<Incarnation, InboundPeerConnection> {
     return this.established.get(id) ?? NONE;
   }
 
@@ -336,7 +336,7 @@ export class PeerMesh implements Transport {
    */
   private admit(peer: Identity): Refusal | null {
     if (this.cut.has(peer.replicaId)) return { code: CLOSE.stopping, reason: CUT_OFF };
-    const ofItsId = this.inletsOf(peer.replicaId);
+    const ofItsId = this.inboundsOf(peer.replicaId);
     const isFirst = this.expected.has(peer.replicaId) && ofItsId.size === 0;
     if (isFirst || ofItsId.has(peer.incarnation) || this.strangers < this.limits.strangersMax) return null;
     const reason = `replica ${peer.replicaId} is not expected, and ${this.limits.strangersMax} other such replicas are connected`;
@@ -348,18 +348,18 @@ export class PeerMesh implements Transport {
    */
   private get strangers(): number {
     let count = 0;
-    for (const [id, inlets] of this.established) count += inlets.size - (this.expected.has(id) ? 1 : 0);
+    for (const [id, inbounds] of this.established) count += inbounds.size - (this.expected.has(id) ? 1 : 0);
     return count;
   }
 
-  private onEstablished(inlet: PeerInlet, peer: Identity, theirs: PeerSaid): void {
+  private onEstablished(inbound: InboundPeerConnection, peer: Identity, theirs: PeerHandshake): void {
     const { replicaId, incarnation } = peer;
     const { address } = theirs;
-    const ofItsId = this.established.get(replicaId) ?? new Map<Incarnation, PeerInlet>();
+    const ofItsId = this.established.get(replicaId) ?? new Map<Incarnation, InboundPeerConnection>();
     this.established.set(replicaId, ofItsId);
     const before = ofItsId.get(incarnation);
     const others = [...ofItsId.keys()].filter((other) => other !== incarnation);
-    ofItsId.set(incarnation, inlet);
+    ofItsId.set(incarnation, inbound);
     if (others.length > 0) {
       const fields = { peer: replicaId, address, incarnation, others };
       this.host.log('warn', 'peer-other-incarnation', `${replicaId}`, fields);
@@ -367,29 +367,29 @@ export class PeerMesh implements Transport {
     if (before !== undefined) {
       if (!before.isMuted) this.options.handler.onPeerDisconnected(peer);
       before.isMuted = true;
-      void this.twins.compare(peer, before, inlet);
+      void this.twins.compare(peer, before, inbound);
     }
-    if (this.twins.admit(inlet, peer)) this.listen(peer, theirs);
-    else inlet.isMuted = true;
+    if (this.twins.admit(inbound, peer)) this.listen(peer, theirs);
+    else inbound.isMuted = true;
   }
 
   /** Starts accepting the peer's messages on this connection. */
-  private listen(peer: Identity, { address, clusterId, level }: PeerSaid): void {
+  private listen(peer: Identity, { address, clusterId, level }: PeerHandshake): void {
     this.options.handler.onPeerConnected(peer, address, clusterId, level);
     this.links.get(peer.replicaId)?.peerCameIn(peer, address);
   }
 
-  private onInletClosed(inlet: PeerInlet): void {
-    this.inlets.delete(inlet);
-    const { peer } = inlet;
+  private onInboundClosed(inbound: InboundPeerConnection): void {
+    this.inbounds.delete(inbound);
+    const { peer } = inbound;
     if (peer === null) return;
     const ofItsId = this.established.get(peer.replicaId);
-    if (ofItsId?.get(peer.incarnation) !== inlet) return;
+    if (ofItsId?.get(peer.incarnation) !== inbound) return;
     ofItsId.delete(peer.incarnation);
     if (ofItsId.size === 0) {
       this.established.delete(peer.replicaId);
       if (!this.links.has(peer.replicaId)) this.counts.delete(peer.replicaId);
     }
-    if (!this.closed && !inlet.isMuted) this.options.handler.onPeerDisconnected(peer);
+    if (!this.closed && !inbound.isMuted) this.options.handler.onPeerDisconnected(peer);
   }
 }

@@ -10,7 +10,7 @@ import type { Duplex } from 'node:stream';
 import { type ConnectionOptions, TLSSocket } from 'node:tls';
 
 /** A peer-hello, together with what is sent alongside it in a header. */
-export interface PeerSaid extends PeerHello {
+export interface PeerHandshake extends PeerHello {
   /** The highest cluster version that its sender supports. */
   readonly level: number;
   /** The version of its sender's cluster, as far as known. It is not transmitted, so it is 0 for a peer. */
@@ -27,12 +27,16 @@ export interface Refusal {
  * `dialled` is the id under which the sender of `theirs` was dialed, or null if it dialed this replica. Decoding the
  * hello has already checked the protocol version.
  */
-export function checkPeerHello(ours: PeerSaid, theirs: PeerSaid, dialled: number | null): Refusal | null {
+export function checkPeerHello(
+  ours: PeerHandshake,
+  theirs: PeerHandshake,
+  dialled: number | null,
+): Refusal | null {
   if (ours.clusterId !== '' && theirs.clusterId !== '' && ours.clusterId !== theirs.clusterId) {
     const reason = `replica ${theirs.replicaId} belongs to cluster ${theirs.clusterId}, not ${ours.clusterId}`;
     return { code: CLOSE.wrongCluster, reason };
   }
-  if (foundedOtherwise(ours.founding, theirs.founding)) {
+  if (hasOtherFounders(ours.founding, theirs.founding)) {
     const reason = `replica ${theirs.replicaId} was founded with ${theirs.founding}, not ${ours.founding}`;
     return { code: CLOSE.otherFounding, reason };
   }
@@ -58,12 +62,12 @@ export function checkPeerHello(ours: PeerSaid, theirs: PeerSaid, dialled: number
 
 /** The number in a header of a request or its response, or 0 if there is none. */
 export function numberIn(headers: IncomingHttpHeaders, name: string): number {
-  const said = headers[name];
-  return typeof said === 'string' && /^\d{1,10}$/.test(said) ? Number(said) : 0;
+  const value = headers[name];
+  return typeof value === 'string' && /^\d{1,10}$/.test(value) ? Number(value) : 0;
 }
 
 /** Compares members only, because addresses may have changed since the cluster was founded. */
-function foundedOtherwise(ours: string, theirs: string): boolean {
+function hasOtherFounders(ours: string, theirs: string): boolean {
   return ours !== '' && theirs !== '' && foundingMembers(ours) !== foundingMembers(theirs);
 }
 
@@ -91,7 +95,7 @@ export function hasCertificate(socket: Duplex): boolean {
 export function checkCertificate(
   tls: PeerTls | null,
   socket: Duplex | null,
-  { replicaId, address }: PeerSaid,
+  { replicaId, address }: PeerHandshake,
 ): Refusal | null {
   if (tls === null) return null;
   if (!(socket instanceof TLSSocket)) {
@@ -148,7 +152,7 @@ export interface PeerHost {
   /** Null if TLS is not used. */
   readonly tls: PeerTls | null;
   /** This replica's current hello. */
-  hello(): PeerSaid;
+  hello(): PeerHandshake;
   /** Lines with the same event and the same `about` count as repeats, and are rate-limited. */
   log(
     level: 'info' | 'warn' | 'error',

@@ -7,4 +7,4 @@ export { WORKLOAD_NAMES, workloadOf } from './bench/workloads.js';
 export { SEED_MAX, seededRandom } from './random.js';
 
 /** A drill or benchmark could not start: no cluster was founded, or its watches did not start. */
-export class NotBegun extends Error {}
+export class TrialSetupError extends Error {}

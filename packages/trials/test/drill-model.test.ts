@@ -10,10 +10,10 @@ import {
   nextDataCall,
   type Transfer,
 } from '../src/drill/load/workload.js';
-import { guardedWrites } from '../src/drill/drills/programs.js';
-import { DataJudge } from '../src/drill/judge/data-judge.js';
+import { guardedWrites } from '../src/drill/drills/applications.js';
+import { DataInvariantChecker } from '../src/drill/judge/invariant-checker.js';
 import { Ledger } from '../src/drill/judge/ledger.js';
-import { difference, type SeenEvent, Sighting } from '../src/drill/judge/sighting.js';
+import { difference, type SeenEvent, EventDigest } from '../src/drill/judge/event-digest.js';
 import { seededRandom } from '../src/random.js';
 
 const [FIRST = '', SECOND = ''] = ACCOUNT_KEYS;
@@ -78,7 +78,7 @@ t.test('a transaction that began after an acknowledgement must have a later revi
 });
 
 t.test('a history that differs from what a client was told is found', (t) => {
-  const judge = new DataJudge(new Ledger());
+  const judge = new DataInvariantChecker(new Ledger());
   judge.take(OPENING);
   judge.take(revision(2, put('drill/1', 'a')));
   judge.take(revision(3, remove('drill/1')));
@@ -122,7 +122,7 @@ t.test('unknown outcomes explain changes that no client was told of, until they 
 });
 
 t.test('an operation with two revisions is found, and a revision without an operation', (t) => {
-  const judge = new DataJudge(new Ledger());
+  const judge = new DataInvariantChecker(new Ledger());
   judge.take({ ...OPENING, operationId: '5.1' });
   judge.take({ ...revision(2, put('drill/1', 'a')), operationId: '5.2' });
   judge.take({ ...revision(3, put('drill/1', 'a')), operationId: '5.2' });
@@ -207,7 +207,7 @@ t.test('a seed repeats the transactions', (t) => {
 });
 
 function judged(ledger: Ledger, history: readonly HistoryRevision[]): string[] {
-  const judge = new DataJudge(ledger);
+  const judge = new DataInvariantChecker(ledger);
   for (const each of history) judge.take(each);
   judge.finish([]);
   return judge.report.findings.map(({ about, text }) => `${about}: ${text}`);
@@ -250,8 +250,8 @@ function event(modRevision: number, key: string): SeenEvent {
   return { type: 'put', key, value: 'v', createRevision: 1, modRevision, version: 1 };
 }
 
-function sighting(events: readonly SeenEvent[]): Sighting {
-  const made = new Sighting();
+function sighting(events: readonly SeenEvent[]): EventDigest {
+  const made = new EventDigest();
   for (const each of events) made.add(each);
   return made;
 }

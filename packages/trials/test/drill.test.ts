@@ -6,7 +6,7 @@ import { checkHistory, type History } from '@kvd/checker';
 import t, { type Test } from 'tap';
 import { LinkProxy } from '../src/drill/cluster/link-proxy.js';
 import { Network } from '../src/drill/cluster/network.js';
-import { FaithfulClient } from '../src/drill/load/drill-client.js';
+import { PinnedHttpClient } from '../src/drill/load/drill-client.js';
 import { Load } from '../src/drill/load/load.js';
 import { SHARED_KEYS, Workload } from '../src/drill/load/workload.js';
 import { reportPage } from '../src/drill/report/report-html.js';
@@ -108,7 +108,7 @@ t.test('an HTTP client says "not done" only when that is certain', async (t) => 
     const status = answers.shift() ?? 500;
     response.writeHead(status).end(status === 200 ? '{"revision":7}' : '{"code":"KVD_X","message":"x"}');
   });
-  const client = new FaithfulClient(() => server, 'c1');
+  const client = new PinnedHttpClient(() => server, 'c1');
   const done = await client.perform({ op: 'put', key: 'a', value: '1' });
   t.same(done, { outcome: 'ok', revision: 7 }, 'after an unknown outcome it asks again until it knows');
   t.equal(keys.length, 3);
@@ -122,7 +122,7 @@ t.test('an HTTP client says "not done" only when that is certain', async (t) => 
 
 t.test('a request without an answer has an unknown outcome', async (t) => {
   const server = await serve(t, (request) => request.socket.destroy());
-  const client = new FaithfulClient(() => server, 'c1');
+  const client = new PinnedHttpClient(() => server, 'c1');
   t.match(await client.perform({ op: 'delete', key: 'a' }), { outcome: 'unknown' });
   t.match(await client.perform({ op: 'get', key: 'a' }), { outcome: 'fail' }, 'a read is never unknown');
 });
@@ -133,7 +133,7 @@ t.test('a client that could not connect knows that nothing was done', async (t) 
   const { port } = server.address() as AddressInfo;
   server.close();
   await once(server, 'close');
-  const client = new FaithfulClient(() => `127.0.0.1:${port}`, 'c1');
+  const client = new PinnedHttpClient(() => `127.0.0.1:${port}`, 'c1');
   t.match(await client.perform({ op: 'put', key: 'a', value: '1' }), {
     outcome: 'fail',
     error: /ECONNREFUSED/,
@@ -147,7 +147,7 @@ t.test('reads over HTTP return everything that the checker can use', async (t) =
       response.end('{"key":"a","value":"1","modRevision":3,"version":2}\n');
     else response.writeHead(200, { 'Kvd-Mod-Revision': '3', 'Kvd-Version': '2' }).end('ä');
   });
-  const client = new FaithfulClient(() => server, 'c1');
+  const client = new PinnedHttpClient(() => server, 'c1');
   t.same(await client.perform({ op: 'get', key: 'a' }), {
     outcome: 'ok',
     value: 'ä',

@@ -9,15 +9,15 @@
  * reveal lost writes. The linearizability search finds the remaining cases: final values that no ordering consistent
  * with all responses produces.
  */
-import { readingsOf, writesByKey } from './facts.js';
+import { readingsOf, writesByKey } from './reads-and-writes.js';
 import { Findings } from './finding.js';
 import { actionsOf, mayChange } from '../history/actions.js';
 import { type FinalRead, type History, initialOf } from '../history/operation.js';
 import { hasPrefix, integerOf, shown } from '../history/text.js';
-import { nameOperation } from '../history/wording.js';
+import { nameOperation } from '../history/describe.js';
 import { partition } from '../linearizability/partition.js';
-import { at, countWhile, distinct, groupBy, least, most, obtain, sortedBy } from '../lists.js';
-import { isKnown, type Use, usesOf, writes } from '../search/steps.js';
+import { at, countWhile, distinct, groupBy, least, most, getOrCreate, sortedBy } from '../lists.js';
+import { isKnown, type KeyAccess, accessesOf, writes } from '../search/steps.js';
 
 /**
  * Finds lost writes.
@@ -31,10 +31,10 @@ export function checkLostWrites(history: History): Findings {
 }
 
 function checkFinals(history: History, finals: readonly FinalRead[], findings: Findings): void {
-  const changes = new Map<string, Use[]>();
+  const changes = new Map<string, KeyAccess[]>();
   for (const { keys, steps } of partition(history).groups) {
-    for (const use of steps.flatMap(usesOf).filter(writes))
-      obtain(changes, at(keys, use.key), () => []).push(use);
+    for (const use of steps.flatMap(accessesOf).filter(writes))
+      getOrCreate(changes, at(keys, use.key), () => []).push(use);
   }
   for (const [key, reads] of groupBy(finals, (read) => read.key)) {
     for (const read of reads) {
@@ -45,17 +45,22 @@ function checkFinals(history: History, finals: readonly FinalRead[], findings: F
     for (const other of reads) {
       const { modRevision = first.modRevision } = other;
       if (first.value === other.value && (first.modRevision ?? modRevision) === modRevision) continue;
-      const explanation = `in the end replica ${first.replica} holds ${word(first)} under ${shown(key)}, but replica ${other.replica} ${word(other)}`;
+      const explanation = `in the end replica ${first.replica} holds ${describeFinalRead(first)} under ${shown(key)}, but replica ${other.replica} ${describeFinalRead(other)}`;
       findings.add('replicas-differ', key, [], explanation);
     }
   }
 }
 
-function word({ value, modRevision }: FinalRead): string {
+function describeFinalRead({ value, modRevision }: FinalRead): string {
   return shown(value) + (modRevision === undefined ? '' : ` (revision ${modRevision})`);
 }
 
-function checkFinal(history: History, changes: readonly Use[], read: FinalRead, findings: Findings): void {
+function checkFinal(
+  history: History,
+  changes: readonly KeyAccess[],
+  read: FinalRead,
+  findings: Findings,
+): void {
   const { replica, key, value, modRevision } = read;
   let lost = changes.filter(({ step }) => (step.revision ?? 0) > (modRevision ?? Infinity));
   if (lost.length === 0) {
@@ -75,7 +80,12 @@ function checkFinal(history: History, changes: readonly Use[], read: FinalRead, 
   findings.add('lost-write', key, [], `${holds} under ${shown(key)} in the end, which nobody wrote`);
 }
 
-function checkSum(history: History, changes: readonly Use[], read: FinalRead, findings: Findings): void {
+function checkSum(
+  history: History,
+  changes: readonly KeyAccess[],
+  read: FinalRead,
+  findings: Findings,
+): void {
   const [initial, held] = [integerOf(initialOf(history)), integerOf(read.value)];
   if (initial === undefined || held === undefined || changes.length === 0) return;
   if (changes.some(({ adds }) => adds === undefined)) return;
@@ -100,7 +110,7 @@ function checkSum(history: History, changes: readonly Use[], read: FinalRead, fi
 function checkVersions(history: History, findings: Findings): void {
   const readings = readingsOf(history).filter(({ version }) => version !== undefined);
   if (readings.length === 0) return;
-  const clearings = history.operations.flatMap((operation) => {
+  const prefixDeletions = history.operations.flatMap((operation) => {
     return actionsOf(operation)
       .filter(mayChange)
       .flatMap(({ action }) => ('prefix' in action ? { prefix: action.prefix, operation } : []));
@@ -114,7 +124,7 @@ function checkVersions(history: History, findings: Findings): void {
     const ends = writers.flatMap(({ outcome, end }) => (outcome === 'ok' ? (end ?? []) : []));
     const deletions = [
       ...ofKey.filter(({ value }) => value === null),
-      ...clearings.filter(({ prefix }) => hasPrefix(key, prefix)),
+      ...prefixDeletions.filter(({ prefix }) => hasPrefix(key, prefix)),
     ];
     return {
       ends: sortedBy(ends, Number),
@@ -122,7 +132,7 @@ function checkVersions(history: History, findings: Findings): void {
     };
   };
   for (const { key, version = 0, index, start, end, name } of readings) {
-    const { ends, firstDeletion } = obtain(facts, key, () => factsOf(key));
+    const { ends, firstDeletion } = getOrCreate(facts, key, () => factsOf(key));
     const acknowledged = countWhile(ends, (writeEnd) => writeEnd < start);
     const mayBeDeleted = firstDeletion < Infinity && firstDeletion <= end;
     if (version >= acknowledged || findings.keys.has(key) || mayBeDeleted) continue;

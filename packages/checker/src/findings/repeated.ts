@@ -7,23 +7,23 @@
  * - a string that was appended once appears twice;
  * - the store's revision advanced by more than the number of mutations started, if the history contains all of them.
  */
-import { type Reading, readingsOf, soleWriters, type Write, writesByKey } from './facts.js';
+import { type Reading, readingsOf, soleWriters, type Write, writesByKey } from './reads-and-writes.js';
 import { Findings } from './finding.js';
 import { hasChanged } from '../history/actions.js';
 import { type Answer, type History, initialOf, type Operation } from '../history/operation.js';
 import { shown } from '../history/text.js';
-import { nameOperation } from '../history/wording.js';
-import { at, countWhile, distinct, groupBy, most, obtain, sortedBy } from '../lists.js';
+import { nameOperation } from '../history/describe.js';
+import { at, countWhile, distinct, groupBy, most, getOrCreate, sortedBy } from '../lists.js';
 
 export function checkRepeated(history: History): Findings {
   const findings = new Findings();
   const readings = readingsOf(history);
   const writes = writesByKey(history);
-  const tell = (key: string | null, operations: number[], explanation: string) => {
+  const report = (key: string | null, operations: number[], explanation: string) => {
     findings.add('applied-twice', key, sortedBy(distinct(operations), Number), explanation);
   };
   const tookEffectTwice = ({ key, index }: Write, readers: number[], proof: string) => {
-    tell(key, [index, ...readers], `${nameOperation(history, index)} took effect twice: ${proof}`);
+    report(key, [index, ...readers], `${nameOperation(history, index)} took effect twice: ${proof}`);
   };
 
   function checkRevisionsOfValues(): void {
@@ -35,7 +35,8 @@ export function checkRepeated(history: History): Findings {
       if (modRevision === undefined) continue;
       const writer = writerOf(reading);
       if (writer === undefined || told.has(writer)) continue;
-      const first = writer.revision === undefined ? obtain(firstReadings, writer, () => reading) : undefined;
+      const first =
+        writer.revision === undefined ? getOrCreate(firstReadings, writer, () => reading) : undefined;
       const revision = writer.revision ?? first?.modRevision ?? modRevision;
       // A smaller revision is a different anomaly, not a duplicate. revisions.ts detects it.
       if (modRevision <= revision) continue;
@@ -63,12 +64,12 @@ export function checkRepeated(history: History): Findings {
     for (const { key, version, index, end, name } of readings) {
       if (version === undefined) continue;
       const begun = countWhile(
-        obtain(starts, key, () => startsOf(key)),
+        getOrCreate(starts, key, () => startsOf(key)),
         (start) => start <= end,
       );
       if (version <= begun || told.has(key)) continue;
       told.add(key);
-      tell(
+      report(
         key,
         [index],
         `${name()}: version ${version} of ${shown(key)}, but only ${begun} writes of it had begun`,
@@ -111,7 +112,7 @@ export function checkRepeated(history: History): Findings {
       most(readings, ({ modRevision = 0 }) => modRevision),
     );
     if (highest - base <= asked) return;
-    tell(
+    report(
       null,
       [],
       `revisions ${base + 1} to ${highest} are ${highest - base} mutations, but only ${asked} can have taken one`,

@@ -10,16 +10,23 @@
  * - If a transaction was assigned revision 7 and found a key at revision 3, the key cannot have been written in
  *   between.
  */
-import { type Reading, readingsOf, soleWriters, type Write, writesByKey, writesOf } from './facts.js';
+import {
+  type Reading,
+  readingsOf,
+  soleWriters,
+  type Write,
+  writesByKey,
+  writesOf,
+} from './reads-and-writes.js';
 import { Findings } from './finding.js';
-import { hasChanged, takenRevision } from '../history/actions.js';
+import { hasChanged, assignedRevision } from '../history/actions.js';
 import type { Answer, History, Operation } from '../history/operation.js';
 import { integerOf, shown } from '../history/text.js';
-import { nameOperation } from '../history/wording.js';
-import { at, countWhile, obtain, sortedBy } from '../lists.js';
+import { nameOperation } from '../history/describe.js';
+import { at, countWhile, getOrCreate, sortedBy } from '../lists.js';
 
 /** A revision reported in the response to an operation. */
-interface Sighting {
+interface ObservedRevision {
   readonly index: number;
   readonly start: number;
   readonly end: number;
@@ -37,7 +44,7 @@ export function checkRevisions(history: History): Findings {
   const readings = readingsOf(history).filter((reading): reading is Reading & { modRevision: number } => {
     return reading.index >= 0 && reading.modRevision !== undefined;
   });
-  const ofMutations: Sighting[] = [];
+  const ofMutations: ObservedRevision[] = [];
   operations.forEach((operation: Operation & Answer, index) => {
     const { outcome, start, end, revision } = operation;
     if (outcome !== 'ok' || end === null || revision === undefined) return;
@@ -46,7 +53,7 @@ export function checkRevisions(history: History): Findings {
   if (ofMutations.length + readings.length === 0) return findings;
   const writes = writesByKey(history);
   /** Maps each revision to the first operation that was assigned it. */
-  const takers = new Map<number, number>();
+  const operationByRevision = new Map<number, number>();
 
   /**
    * Sweeps through time, tracking for each key the highest revision among completed operations. The key null stands for
@@ -56,11 +63,11 @@ export function checkRevisions(history: History): Findings {
     const ofReads = readings.map(({ index, start, end, modRevision, key }) => {
       return { index, start, end, revision: modRevision, key, took: false };
     });
-    const sightings = sortedBy([...ofMutations, ...ofReads], ({ index }) => index);
-    const byEnd = sortedBy(sightings, ({ end }) => end);
-    const highest = new Map<string | null, Sighting>();
+    const observations = sortedBy([...ofMutations, ...ofReads], ({ index }) => index);
+    const byEnd = sortedBy(observations, ({ end }) => end);
+    const highest = new Map<string | null, ObservedRevision>();
     let ended = 0;
-    for (const { index, start, revision, key, took } of sortedBy(sightings, ({ start }) => start)) {
+    for (const { index, start, revision, key, took } of sortedBy(observations, ({ start }) => start)) {
       for (let over = byEnd[ended]; over !== undefined && over.end < start; over = byEnd[++ended]) {
         const written = over.took ? writesOf(at(operations, over.index), over.index) : [];
         for (const about of [{ key: null }, over, ...written]) {
@@ -78,7 +85,7 @@ export function checkRevisions(history: History): Findings {
 
   function checkShared(): void {
     for (const { index, revision, took } of ofMutations) {
-      const first = took ? obtain(takers, revision, () => index) : index;
+      const first = took ? getOrCreate(operationByRevision, revision, () => index) : index;
       if (first === index) continue;
       findings.add(
         'revision-shared',
@@ -94,21 +101,21 @@ export function checkRevisions(history: History): Findings {
     const firstReadings = new Map<string, Reading>();
     for (const reading of readings) {
       const { key, value, modRevision, index } = reading;
-      const tell = (other: number, what: string) => {
+      const report = (other: number, what: string) => {
         findings.add('revision-mismatch', key, [other, index], `${name(index)}: ${what}`);
       };
-      const [taker, writer] = [takers.get(modRevision), writerOf(reading)];
+      const [taker, writer] = [operationByRevision.get(modRevision), writerOf(reading)];
       if (taker !== undefined && !couldLeave(at(operations, taker), reading)) {
-        tell(taker, `${shown(value)} at revision ${modRevision}, which is that of ${name(taker)}`);
+        report(taker, `${shown(value)} at revision ${modRevision}, which is that of ${name(taker)}`);
       } else if (writer?.revision !== undefined && writer.revision !== modRevision) {
-        tell(
+        report(
           writer.index,
           `${shown(value)} at revision ${modRevision}, but ${name(writer.index)} was answered ${writer.revision}`,
         );
       }
-      const first = obtain(firstReadings, `${modRevision} ${key}`, () => reading);
+      const first = getOrCreate(firstReadings, `${modRevision} ${key}`, () => reading);
       if (first.value === value) continue;
-      tell(
+      report(
         first.index,
         `two values of ${shown(key)} at revision ${modRevision}: ${shown(first.value)} and ${shown(value)}`,
       );
@@ -119,11 +126,11 @@ export function checkRevisions(history: History): Findings {
     const revisionOf = ({ revision = 0 }: Write) => revision;
     const byRevision = new Map<string, Write[]>();
     operations.forEach((txn, index) => {
-      const taken = takenRevision(txn);
+      const taken = assignedRevision(txn);
       if (txn.op !== 'txn' || !txn.succeeded || taken === undefined) return;
       for (const compare of txn.compares) {
         if (compare.target !== 'mod-revision' || compare.comparison !== '=' || compare.number === 0) continue;
-        const ofKey = obtain(byRevision, compare.key, () =>
+        const ofKey = getOrCreate(byRevision, compare.key, () =>
           sortedBy(writes.get(compare.key) ?? [], revisionOf),
         );
         const between = ofKey[countWhile(ofKey, (write) => revisionOf(write) <= compare.number)];

@@ -144,13 +144,13 @@ export class EventsReader {
   }
 
   /** Returns the request fields, plus the response fields if `answer` is given. */
-  private callOf({ f, key, ...asked }: Event, answer?: Event) {
-    const value = asked.value ?? this.initial;
+  private callOf({ f, key, ...request }: Event, answer?: Event) {
+    const value = request.value ?? this.initial;
     if (f === 'get') return { op: f, key, ...(answer && { value: answer.value ?? this.initial }) };
     if (f === 'append') return { op: f, key, value: value ?? '' };
     if (f !== 'cas')
       return value === null ? ({ op: 'delete', key } as const) : ({ op: 'put', key, value } as const);
-    const expected = asked.expected ?? this.initial;
+    const expected = request.expected ?? this.initial;
     return { op: f, key, expected, value, ...(answer && { swapped: !answer.failedComparison }) };
   }
 }

@@ -96,7 +96,7 @@ function checked(fits: (field: unknown) => boolean, otherwise: string): Field {
   return (from, name) => (fits(from[name]) ? from[name] : refuse(name, otherwise));
 }
 
-function needed(field: Field): Field {
+function required(field: Field): Field {
   return (from, name) => {
     const found = field(from, name);
     return found === undefined ? refuse(name, 'is missing') : found;
@@ -136,7 +136,7 @@ const value: Field = (from, name) => {
   if (typeof field !== 'string') refuse(name, 'is neither a string nor null');
   return isPlain(field) ? field : refuse(name, `holds half a surrogate pair; bytes go into "${base64Name}"`);
 };
-const valueOrNull = needed(value);
+const valueOrNull = required(value);
 const text: Field = (from, name) => valueOrNull(from, name) ?? refuse(name, 'is null');
 const time = checked(Number.isFinite, 'is not a number');
 const flag = checked(
@@ -149,7 +149,7 @@ const count = checked(
 );
 
 /** The name of a client or a replica. */
-const who: Field = (from, name) => {
+const participantName: Field = (from, name) => {
   const field = from[name];
   const isName = typeof field === 'string' || typeof field === 'number';
   return isName ? String(field) : refuse(name, 'is neither a string nor a number');
@@ -163,7 +163,7 @@ const decimal: Field = (from, name) => {
 };
 
 const FOUND = { value, modRevision: count, version: count };
-const FINAL = { replica: who, key: text, ...FOUND, value: valueOrNull };
+const FINAL = { replica: participantName, key: text, ...FOUND, value: valueOrNull };
 const entries = list('an entry', () => ({ ...FOUND, key: text, value: text }));
 
 const comparison = choice('=', '!=', '<', '>');
@@ -171,8 +171,8 @@ const target = choice('exists', 'value', 'version', 'create-revision', 'mod-revi
 const compares = list(
   'a compare',
   (compare) => {
-    if (compare['target'] === 'exists') return { key: text, target, exists: needed(flag) };
-    const operand = compare['target'] === 'value' ? { value: text } : { number: needed(count) };
+    if (compare['target'] === 'exists') return { key: text, target, exists: required(flag) };
+    const operand = compare['target'] === 'value' ? { value: text } : { number: required(count) };
     return { key: text, target, comparison, ...operand };
   },
   [],
@@ -217,7 +217,7 @@ function readOperation(from: Fields, line: number): Operation {
   const end = (from['end'] ?? null) === null ? null : time(from, 'end');
   if (end !== null && Number(end) < Number(start)) refuse('end', 'is before "start"');
   const common = {
-    client: who(from, 'client'),
+    client: participantName(from, 'client'),
     start,
     end,
     outcome,
@@ -232,8 +232,8 @@ function readOperation(from: Fields, line: number): Operation {
   const operation = common as Operation;
   if (operation.op === 'txn') {
     const { length } = operation.succeeded === false ? operation.failure : operation.success;
-    const told = operation.results?.length ?? length;
-    if (told !== length) refuse('results', `has ${told} of the ${length} actions`);
+    const resultCount = operation.results?.length ?? length;
+    if (resultCount !== length) refuse('results', `has ${resultCount} of the ${length} actions`);
   }
   const missing = missingField(operation);
   return missing === undefined ? operation : refuse(missing, 'is missing');

@@ -5,7 +5,7 @@
 import type { Answer, Call, Operation, Value } from './operation.js';
 
 /** An action and the result returned to the client, or {} if there was none. */
-export interface ToldAction {
+export interface ActionWithResult {
   readonly action: Exclude<Call, { op: 'txn' }>;
   readonly result: Answer;
 }
@@ -13,7 +13,7 @@ export interface ToldAction {
 export interface Branch {
   /** True when the compares held. */
   readonly succeeded: boolean;
-  readonly actions: readonly ToldAction[];
+  readonly actions: readonly ActionWithResult[];
 }
 
 /** Returns the branch that an acknowledged operation took, or all its branches if it was not acknowledged. */
@@ -31,7 +31,7 @@ export function branchesOf(operation: Operation): readonly Branch[] {
 }
 
 /** Returns the actions that were executed, or may have been. */
-export function actionsOf(operation: Operation): readonly ToldAction[] {
+export function actionsOf(operation: Operation): readonly ActionWithResult[] {
   if (operation.outcome === 'fail') return [];
   const [first, second] = branchesOf(operation) as [Branch, Branch?];
   return second === undefined ? first.actions : [...first.actions, ...second.actions];
@@ -41,13 +41,13 @@ export function actionsOf(operation: Operation): readonly ToldAction[] {
  * Returns false if the action definitely changed nothing. Deleting an absent key changes nothing and consumes no
  * revision. Putting the value that is already there does consume one.
  */
-export function mayChange({ action, result }: ToldAction): boolean {
+export function mayChange({ action, result }: ActionWithResult): boolean {
   if (action.op === 'cas') return result.swapped !== false && (action.expected ?? action.value) !== null;
   return action.op !== 'get' && action.op !== 'scan' && result.deleted !== 0;
 }
 
 /** Returns the value of the key after a write: null for a deletion, undefined if it depends on the previous value. */
-export function valueLeft({ action, result }: ToldAction): Value | undefined {
+export function resultingValue({ action, result }: ActionWithResult): Value | undefined {
   if (action.op === 'put' || action.op === 'cas') return action.value;
   if (action.op === 'add') return result.value ?? undefined;
   return action.op === 'append' ? undefined : null;
@@ -59,15 +59,15 @@ export function hasChanged(operation: Operation): boolean {
 }
 
 /** Returns the revision assigned to an operation's change. */
-export function takenRevision(operation: Operation): number | undefined {
+export function assignedRevision(operation: Operation): number | undefined {
   return 'revision' in operation && hasChanged(operation) ? operation.revision : undefined;
 }
 
 /** Returns every key that appears in an operation's request or response. */
 export function namedKeys(operation: Operation & Answer): readonly string[] {
   if ('key' in operation) return [operation.key];
-  const asked =
+  const requested =
     operation.op === 'txn' ? [...operation.compares, ...operation.success, ...operation.failure] : [];
   const found = (operation.results ?? [operation]).flatMap(({ entries = [] }) => entries);
-  return [...asked, ...found].filter((part) => 'key' in part).map(({ key }) => key);
+  return [...requested, ...found].filter((part) => 'key' in part).map(({ key }) => key);
 }

@@ -7,10 +7,10 @@ import type { History, Operation } from './operation.js';
 
 /**
  * Returns the history with its final reads appended as gets, one for each distinct value of a key. Their indices are
- * deterministic, so a violation can be displayed from the history alone. Final reads of the keys in `passedOver` keep
+ * deterministic, so a violation can be displayed from the history alone. Final reads of the keys in `skippedKeys` keep
  * their indices but impose no constraint.
  */
-export function withFinalReads(history: History, passedOver?: ReadonlySet<string>): History {
+export function withFinalReads(history: History, skippedKeys?: ReadonlySet<string>): History {
   const { operations, finals = [] } = history;
   const latest = Math.max(
     0,
@@ -21,7 +21,7 @@ export function withFinalReads(history: History, passedOver?: ReadonlySet<string
   for (const { replica, key, value, line } of finals) {
     const name = JSON.stringify([key, value]);
     if (gets.has(name)) continue;
-    const outcome = passedOver?.has(key) ? 'unknown' : 'ok';
+    const outcome = skippedKeys?.has(key) ? 'unknown' : 'ok';
     const client = `replica ${replica} in the end`;
     const where = line === undefined ? {} : { line };
     gets.set(name, { client, op: 'get', key, value, start: time, end: time, outcome, ...where });

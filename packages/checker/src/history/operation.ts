@@ -105,7 +105,7 @@ export interface Answer {
 /** The result of one action in a transaction. Fields that were not reported to the client are absent. */
 export type ActionResult = Pick<Answer, 'value' | 'modRevision' | 'version' | 'entries' | 'deleted'>;
 
-interface Common {
+interface OperationBase {
   /** The client that sent the request. A client may have several operations in flight. */
   readonly client: string;
   /** When the request was sent, in any unit. The whole history must use one clock. */
@@ -123,19 +123,21 @@ interface Common {
 }
 
 /** A request of kind `Op`, together with the response fields that belong to it. */
-type Answered<Op, Told extends keyof Answer> = Common & Extract<Call, { op: Op }> & Pick<Answer, Told>;
+type OperationOfKind<Op, Told extends keyof Answer> = OperationBase &
+  Extract<Call, { op: Op }> &
+  Pick<Answer, Told>;
 
-export type TxnOperation = Answered<'txn', 'succeeded' | 'results' | 'revision'>;
+export type TxnOperation = OperationOfKind<'txn', 'succeeded' | 'results' | 'revision'>;
 
 export type Operation =
-  | Answered<'get', 'value' | 'modRevision' | 'version'>
-  | Answered<'put', 'revision'>
-  | Answered<'delete', 'deleted' | 'revision'>
-  | Answered<'cas', 'swapped' | 'revision'>
-  | Answered<'append', 'revision'>
-  | Answered<'scan', 'entries'>
-  | Answered<'delete-prefix', 'deleted' | 'revision'>
-  | Answered<'add', 'value' | 'revision'>
+  | OperationOfKind<'get', 'value' | 'modRevision' | 'version'>
+  | OperationOfKind<'put', 'revision'>
+  | OperationOfKind<'delete', 'deleted' | 'revision'>
+  | OperationOfKind<'cas', 'swapped' | 'revision'>
+  | OperationOfKind<'append', 'revision'>
+  | OperationOfKind<'scan', 'entries'>
+  | OperationOfKind<'delete-prefix', 'deleted' | 'revision'>
+  | OperationOfKind<'add', 'value' | 'revision'>
   | TxnOperation;
 
 /** The value of a key on one replica at the end of the run, after every replica has caught up. */
@@ -180,7 +182,7 @@ export class HistoryError extends Error {
 }
 
 /** The field that the response to each kind of operation must have. */
-const NEEDED: Partial<Record<Call['op'], keyof Answer>> = {
+const REQUIRED_FIELD: Partial<Record<Call['op'], keyof Answer>> = {
   get: 'value',
   scan: 'entries',
   cas: 'swapped',
@@ -191,7 +193,7 @@ const NEEDED: Partial<Record<Call['op'], keyof Answer>> = {
 export function missingField(operation: Operation & Answer): string | undefined {
   if (operation.outcome !== 'ok') return undefined;
   if (operation.end === null) return 'end';
-  const needed = NEEDED[operation.op];
+  const needed = REQUIRED_FIELD[operation.op];
   return needed && operation[needed] === undefined ? needed : undefined;
 }
 

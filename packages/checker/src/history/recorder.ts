@@ -30,7 +30,7 @@ export type Completion =
   | ({ readonly outcome: 'ok' } & Answer)
   | { readonly outcome: 'fail' | 'unknown'; readonly error?: string };
 
-interface Begun {
+interface Invocation {
   readonly client: string;
   readonly call: Call;
   readonly start: number;
@@ -38,7 +38,7 @@ interface Begun {
 
 export class HistoryRecorder {
   private readonly operations: Operation[] = [];
-  private readonly underWay = new Map<number, Begun>();
+  private readonly underWay = new Map<number, Invocation>();
   private readonly finals: FinalRead[] = [];
   private nextId = 1;
   private last = -Infinity;
@@ -64,9 +64,9 @@ export class HistoryRecorder {
    * @throws HistoryError when no operation with that number is in flight, or the response is incomplete
    */
   complete(id: number, completion: Completion): void {
-    const begun = this.underWay.get(id);
-    if (begun === undefined) throw malformed(`operation ${id} is not under way`);
-    const { client, call, start } = begun;
+    const invocation = this.underWay.get(id);
+    if (invocation === undefined) throw malformed(`operation ${id} is not under way`);
+    const { client, call, start } = invocation;
     // `completion` comes from the caller and must not overwrite the request fields, so `call` is spread again at the
     // end.
     const operation = { client, ...call, start, end: this.time(), ...completion, ...call } as Operation;

@@ -4,26 +4,26 @@
  */
 import { type History, initialOf } from '../history/operation.js';
 import { shown } from '../history/text.js';
-import { nameOperation } from '../history/wording.js';
+import { nameOperation } from '../history/describe.js';
 import { at, distinct, most } from '../lists.js';
-import type { Piece } from '../search/minimize.js';
-import { keysOf, type Use, usesOf } from '../search/steps.js';
+import type { Counterexample } from '../search/minimize.js';
+import { keysOf, type KeyAccess, accessesOf } from '../search/steps.js';
 
 /** Explains why a counterexample cannot be linearized. `keys` are the keys of its group. */
 export function explain(
   history: History,
   keys: readonly string[],
-  { steps, last, isLastToBlame }: Piece,
+  { steps, last, isLastToBlame }: Counterexample,
 ): string {
   const subject = nameOperation(history, last.operation);
-  const culprits = usesOf(last);
-  const others = steps.filter((step) => step !== last).flatMap(usesOf);
+  const culprits = accessesOf(last);
+  const others = steps.filter((step) => step !== last).flatMap(accessesOf);
   const [culprit] = culprits;
   // Only steps that read and write single values can be explained in one sentence.
-  const isPlain = ({ looks, way, excludes, adds }: Use) =>
+  const isPlain = ({ looks, way, excludes, adds }: KeyAccess) =>
     (!looks || (way.length === 1 && excludes !== undefined)) && adds === undefined;
   if (culprit !== undefined && keysOf(steps).length === 1 && [culprit, ...others].every(isPlain)) {
-    const why = whyNot(history, at(keys, culprit.key), others, culprit);
+    const why = explainImpossibleRead(history, at(keys, culprit.key), others, culprit);
     if (why !== undefined) return `${subject} found ${why}`;
   }
   if (!isLastToBlame) return `no order explains all answers, the last of them to ${subject}`;
@@ -35,8 +35,13 @@ export function explain(
 }
 
 /** Describes what the culprit found under the counterexample's only key, and why that is impossible. */
-function whyNot(history: History, key: string, others: readonly Use[], culprit: Use): string | undefined {
-  const name = ({ step }: Use) => nameOperation(history, step.operation);
+function explainImpossibleRead(
+  history: History,
+  key: string,
+  others: readonly KeyAccess[],
+  culprit: KeyAccess,
+): string | undefined {
+  const name = ({ step }: KeyAccess) => nameOperation(history, step.operation);
   const { requires: value, excludes, start } = culprit;
   if (value === undefined) {
     return excludes === undefined
@@ -63,9 +68,9 @@ function whyNot(history: History, key: string, others: readonly Use[], culprit: 
   }
   const written = most(sources, ({ end }) => end);
   const between = others.filter((use) => written < use.start && use.end < start);
-  const hider = between.find(({ sets = value }) => sets !== value);
-  if (hider !== undefined)
-    return `${shown(value)}, although ${name(hider)} was done before it began and after that was written`;
+  const overwriter = between.find(({ sets = value }) => sets !== value);
+  if (overwriter !== undefined)
+    return `${shown(value)}, although ${name(overwriter)} was done before it began and after that was written`;
   const reader = between.find(({ requires = value }) => requires !== value);
   if (reader === undefined) return `${shown(value)}, which no order of the others leaves there`;
   return `${shown(value)}, although ${name(reader)} before it had already found ${shown(reader.requires ?? null)}`;

@@ -6,11 +6,11 @@
  *
  * The caller passes the clock as `now`; `stepLimit` works without one.
  */
-import { findWrongAnswers, type WrongAnswer } from './answers.js';
+import { findInvalidResponses, type InvalidResponse } from './invalid-responses.js';
 import { explain } from './explain.js';
 import { type History, initialOf } from '../history/operation.js';
 import { compareBytes } from '../history/text.js';
-import { nameOperation } from '../history/wording.js';
+import { nameOperation } from '../history/describe.js';
 import { at, distinct, sortedBy } from '../lists.js';
 import { type Group, partition } from './partition.js';
 import { minimize } from '../search/minimize.js';
@@ -78,14 +78,14 @@ const MINIMIZE_MS = 5_000;
 const MINIMIZE_STEPS = 10_000_000;
 const MINIMIZE_TRIAL_STEPS = 30_000;
 /** The clock is read only once in this many steps. */
-const STEPS_PER_LOOK = 16;
+const STEPS_PER_CLOCK_CHECK = 16;
 const NOT_MINIMAL = 'no order explains all answers; there was no time to find out which of them are to blame';
 
 /**
  * A partition that cannot be linearized. `show` computes its counterexample, using the given fraction of the
  * minimization budget.
  */
-interface Violated {
+interface ViolatedGroup {
   readonly keys: readonly string[];
   readonly show: (share: number) => Violation;
 }
@@ -105,8 +105,8 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     throw new TypeError('timeLimitMs needs a clock: now');
   const untilMs = now() + timeLimitMs;
   const split = partition(history);
-  const violated = findWrongAnswers(history, split).map((wrong): Violated => {
-    return { keys: [wrong.key], show: () => showAnswer(history, wrong) };
+  const violated = findInvalidResponses(history, split).map((wrong): ViolatedGroup => {
+    return { keys: [wrong.key], show: () => invalidResponseViolation(history, wrong) };
   });
   const keys = new Set([...violated, ...split.groups].flatMap((part) => part.keys)).size;
   let spent = 0;
@@ -117,7 +117,7 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     const last = spent + stepsMax;
     return search(
       problem(),
-      { spend: () => ++spent <= last && (spent % STEPS_PER_LOOK !== 0 || now() <= lastMs) },
+      { spend: () => ++spent <= last && (spent % STEPS_PER_CLOCK_CHECK !== 0 || now() <= lastMs) },
       variant,
     );
   }
@@ -140,13 +140,17 @@ export function checkLinearizability(history: History, options: CheckOptions = {
       const length = shortest * (variant & -variant || 1);
       const { answer, notReached } = attempt(prepare, variant, Math.min(length, last - spent), lastMs);
       if (answer === 'no')
-        violated.push({ keys: group.keys, show: (share) => showGroup(group, notReached, share) });
+        violated.push({ keys: group.keys, show: (share) => minimizeViolation(group, notReached, share) });
       if (answer !== 'stopped') return true;
       if (isFirst || spent >= last || now() > lastMs) return false;
     }
   }
 
-  function showGroup({ keys: all, steps }: Group, notReached: number | undefined, share: number): Violation {
+  function minimizeViolation(
+    { keys: all, steps }: Group,
+    notReached: number | undefined,
+    share: number,
+  ): Violation {
     const [last, lastMs] = [spent + MINIMIZE_STEPS * share, now() + MINIMIZE_MS * share];
     const isSpent = () => spent >= last || now() > lastMs;
     const piece = minimize(steps, all.length, notReached, {
@@ -205,7 +209,7 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   };
 }
 
-function showAnswer(history: History, { key, operation, what }: WrongAnswer): Violation {
+function invalidResponseViolation(history: History, { key, operation, what }: InvalidResponse): Violation {
   const explanation = `${nameOperation(history, operation)} ${what}`;
   return {
     key,

@@ -7,10 +7,10 @@
  * A scan is a read of every key under its prefix, including absent ones, and a prefix deletion is a deletion of each.
  * Neither connects keys: they are atomic only within each group.
  */
-import { branchesOf, namedKeys, takenRevision, type ToldAction } from '../history/actions.js';
+import { branchesOf, namedKeys, assignedRevision, type ActionWithResult } from '../history/actions.js';
 import { checkSize, type Compare, type History, type Operation } from '../history/operation.js';
 import { compareBytes, hasPrefix, integerOf } from '../history/text.js';
-import { at, distinct, groupBy, obtain } from '../lists.js';
+import { at, distinct, groupBy, getOrCreate } from '../lists.js';
 import { makeMove, type Move, type Step, writes } from '../search/steps.js';
 
 /** The maximum number of moves, not counting compares. One scan can expand into many moves. */
@@ -40,24 +40,25 @@ export function partition({ operations }: History): Partition {
   const named = [...names];
   const underPrefix = new Map<string, string[]>();
   const keysUnder = (prefix: string) =>
-    obtain(underPrefix, prefix, () => named.filter((key) => hasPrefix(key, prefix)));
+    getOrCreate(underPrefix, prefix, () => named.filter((key) => hasPrefix(key, prefix)));
   const touchedBy = (operation: Operation) => {
     if (operation.op !== 'txn') return operation.op === 'add' ? [operation.key] : [];
     const parts = [...operation.compares, ...operation.success, ...operation.failure];
     return parts.flatMap((part) => ('key' in part ? part.key : keysUnder(part.prefix)));
   };
 
-  const homes = new Map<string, { readonly group: Group; readonly place: number }>();
+  const keyLocations = new Map<string, { readonly group: Group; readonly place: number }>();
   const makeGroup = (keys: readonly string[]) => {
     const group: Group = { keys, steps: [] };
-    keys.forEach((key, place) => homes.set(key, { group, place }));
+    keys.forEach((key, place) => keyLocations.set(key, { group, place }));
     return group;
   };
-  const homeOf = (key: string) => homes.get(key) as { readonly group: Group; readonly place: number };
+  const locationOf = (key: string) =>
+    keyLocations.get(key) as { readonly group: Group; readonly place: number };
   const connected = connect(operations.filter(({ outcome }) => outcome !== 'fail').map(touchedBy)).map(
     makeGroup,
   );
-  const lone = new Map(named.filter((key) => !homes.has(key)).map((key) => [key, makeGroup([key])]));
+  const lone = new Map(named.filter((key) => !keyLocations.has(key)).map((key) => [key, makeGroup([key])]));
 
   /** The moves of the branch being built, by group. */
   let made = new Map<Group, Move[]>();
@@ -65,15 +66,15 @@ export function partition({ operations }: History): Partition {
 
   function add(key: string, move: Partial<Move>): void {
     checkSize(++count, MOVES_MAX, 'operations and reads of scans');
-    const { group, place } = homeOf(key);
-    obtain(made, group, () => []).push(makeMove(place, move));
+    const { group, place } = locationOf(key);
+    getOrCreate(made, group, () => []).push(makeMove(place, move));
   }
 
   /** Adds the precondition, in the group of `key`, that between `least` and `most` of the compares hold. */
   function addTally(key: string, compares: readonly Compare[], least: number, most: number): void {
     add(key, {
       tally: {
-        compares: compares.map((compare) => ({ key: homeOf(compare.key).place, compare })),
+        compares: compares.map((compare) => ({ key: locationOf(compare.key).place, compare })),
         least,
         most,
       },
@@ -89,8 +90,8 @@ export function partition({ operations }: History): Partition {
 
   function addDeletion(keys: readonly string[], deleted: number | undefined): void {
     const isCounted = deleted !== undefined && deleted > 0;
-    // The count does not identify which of several keys existed. If the keys span several groups, answers.ts checks it.
-    if (isCounted && keys.length > 1 && distinct(keys.map((key) => homeOf(key).group)).length === 1) {
+    // The count does not identify which of several keys existed. If the keys span several groups, invalid-responses.ts checks it.
+    if (isCounted && keys.length > 1 && distinct(keys.map((key) => locationOf(key).group)).length === 1) {
       addTally(
         at(keys, 0),
         keys.map((key) => ({ key, target: 'exists', exists: true })),
@@ -102,7 +103,7 @@ export function partition({ operations }: History): Partition {
     for (const key of keys) add(key, deleted === 0 ? { requires: null } : { excludes, sets: null });
   }
 
-  function addAction({ action, result: { value, swapped, deleted, entries } }: ToldAction): void {
+  function addAction({ action, result: { value, swapped, deleted, entries } }: ActionWithResult): void {
     switch (action.op) {
       case 'get':
         return value === undefined ? undefined : add(action.key, { requires: value });
@@ -167,7 +168,7 @@ export function partition({ operations }: History): Partition {
           start: operation.start,
           end,
           operation: index,
-          revision: takenRevision(operation),
+          revision: assignedRevision(operation),
           ways,
         });
       }
@@ -183,7 +184,7 @@ export function partition({ operations }: History): Partition {
 /** Merges lists that share a key (Tarjan's union-find). Keys keep the order of their first appearance. */
 function connect(lists: readonly (readonly string[])[]): string[][] {
   const parents = new Map<string, string>();
-  const parentOf = (key: string) => obtain(parents, key, () => key);
+  const parentOf = (key: string) => getOrCreate(parents, key, () => key);
   const rootOf = (key: string) => {
     // Path halving, to speed up later lookups.
     for (; parentOf(key) !== key; key = parentOf(key)) parents.set(key, parentOf(parentOf(key)));

@@ -16,7 +16,7 @@ import {
   type Timeline,
   timesOf,
 } from './layout.js';
-import { wordOperation, wordPlace, wordTime } from '../history/wording.js';
+import { describeOperation, describeLocation, describeTime } from '../history/describe.js';
 import { at } from '../lists.js';
 
 export interface HtmlOptions {
@@ -73,8 +73,8 @@ ${[verdictHtml(report), countsHtml(report), ...sections.filter(Boolean)].join('\
 }
 
 /** Renders one violation as a section of a page that has REPORT_STYLE. */
-export function violationHtml(told: History, violation: Violation): string {
-  const history = withFinalReads(told);
+export function violationHtml(recorded: History, violation: Violation): string {
+  const history = withFinalReads(recorded);
   const listed = violation.operations.slice(-OPERATIONS_MAX);
   const hidden = violation.operations.length - listed.length;
   const rows = listed.map((index) => operationRow(history, violation, index));
@@ -134,7 +134,7 @@ function operationRow(history: History, violation: Violation, index: number): st
   const operation = at(history.operations, index);
   const notes = notesOn(operation, index, violation);
   if (operation.line !== undefined) notes.unshift(`line ${operation.line}`);
-  const cells = [operation.client, wordOperation(operation), ...timesOf(operation), notes.join(', ')].map(
+  const cells = [operation.client, describeOperation(operation), ...timesOf(operation), notes.join(', ')].map(
     (text) => `<td>${escapeHtml(text)}</td>`,
   );
   return `<tr${index === violation.culprit ? ' class="culprit"' : ''}>${cells.join('')}</tr>`;
@@ -151,7 +151,7 @@ function chart({ rows, times }: Timeline, violation: Violation): string {
     const x = xOf(place);
     shapes.push(`<line class="tick" x1="${x}" y1="0" x2="${x}" y2="${bottom}" />`);
     if (place % every === 0)
-      shapes.push(`<text class="time" x="${x}" y="${bottom + 16}">${wordTime(time)}</text>`);
+      shapes.push(`<text class="time" x="${x}" y="${bottom + 16}">${describeTime(time)}</text>`);
   });
   rows.forEach(({ client }, row) => {
     const y = row * ROW + ROW / 2 + 4;
@@ -164,7 +164,7 @@ function chart({ rows, times }: Timeline, violation: Violation): string {
       const barWidth = Math.max(6, (isOpen ? width - 4 : xOf(bar.to)) - x);
       // A label may be wider than its bar, up to the next bar.
       const free = LEFT + (bars[i + 1]?.from ?? times.length + 1) * column - x;
-      const words = wordOperation(bar.operation, { key: violation.keys.length > 1 });
+      const words = describeOperation(bar.operation, { key: violation.keys.length > 1 });
       shapes.push(
         `<g class="bar ${bar.role}${isOpen ? ' open' : ''}"><title>${escapeHtml(details(bar, violation))}</title>` +
           `<rect x="${x}" y="${y}" width="${barWidth}" height="${ROW - 10}" rx="4" />` +
@@ -181,10 +181,10 @@ ${shapes.join('\n')}
 
 function details({ operation, index }: Bar, violation: Violation): string {
   const lines = [
-    wordOperation(operation),
+    describeOperation(operation),
     `client ${operation.client}`,
-    `from ${wordTime(operation.start)} to ${wordTime(operation.end)}, ${operation.outcome}`,
-    wordPlace(operation, index),
+    `from ${describeTime(operation.start)} to ${describeTime(operation.end)}, ${operation.outcome}`,
+    describeLocation(operation, index),
   ];
   if ('revision' in operation) lines.push(`revision ${operation.revision}`);
   if ('modRevision' in operation) lines.push(`modRevision ${operation.modRevision}`);

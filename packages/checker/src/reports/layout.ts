@@ -6,7 +6,7 @@
 import type { FindingList, HistoryReport } from '../check.js';
 import { namedKeys } from '../history/actions.js';
 import type { History, Operation } from '../history/operation.js';
-import { wordKeys, wordTime } from '../history/wording.js';
+import { describeKeys, describeTime } from '../history/describe.js';
 import type { Violation } from '../linearizability/linearizability.js';
 import { at, least, sortedBy } from '../lists.js';
 
@@ -25,7 +25,7 @@ export function findingsOf({
 
 export function headingOf({ keys, operations: { length }, minimal }: Violation): string {
   const size = length === 1 ? 'one operation that cannot be' : `${length} operations in no order`;
-  return `${wordKeys(keys)}: ${size}${minimal ? '' : ', perhaps more than it takes'}`;
+  return `${describeKeys(keys)}: ${size}${minimal ? '' : ', perhaps more than it takes'}`;
 }
 
 /** Returns notes for an operation that the violation treats differently from its recorded response. */
@@ -42,7 +42,7 @@ export function notesOn(
 
 /** Formats the start and end times of an operation. An operation with an unknown outcome has no end. */
 export function timesOf({ start, end, outcome }: Operation): string[] {
-  return [start, outcome === 'unknown' ? null : end].map(wordTime);
+  return [start, outcome === 'unknown' ? null : end].map(describeTime);
 }
 
 export interface Bar {

@@ -5,7 +5,7 @@ import type { Violation } from '../linearizability/linearizability.js';
 import type { History } from '../history/operation.js';
 import { printable } from '../history/text.js';
 import { type Bar, findingsOf, headingOf, makeTimeline, notesOn, timesOf } from './layout.js';
-import { wordOperation } from '../history/wording.js';
+import { describeOperation } from '../history/describe.js';
 import { at } from '../lists.js';
 
 /** Violations of at most this many operations are drawn. Longer ones are only listed. */
@@ -47,8 +47,8 @@ function verdictLine({ linearizability, verdict }: HistoryReport): string {
 }
 
 /** Renders one violation: its explanation, a drawing, and all its operations. */
-export function violationLines(told: History, violation: Violation): string[] {
-  const history = withFinalReads(told);
+export function violationLines(recorded: History, violation: Violation): string[] {
+  const history = withFinalReads(recorded);
   const { operations, explanation } = violation;
   const hidden = operations.length - LISTED_MAX;
   return [
@@ -66,7 +66,7 @@ function operationLine(history: History, violation: Violation, index: number): s
   const where = operation.line === undefined ? `#${index}` : `line ${operation.line}`;
   const notes = [where, ...notesOn(operation, index, violation)].join(', ');
   const mark = index === violation.culprit ? '>' : ' ';
-  return `${mark} client ${operation.client}  ${wordOperation(operation)}  from ${timesOf(operation).join(' to ')} (${notes})`;
+  return `${mark} client ${operation.client}  ${describeOperation(operation)}  from ${timesOf(operation).join(' to ')} (${notes})`;
 }
 
 function drawing(history: History, violation: Violation): string[] {
@@ -86,10 +86,12 @@ function drawing(history: History, violation: Violation): string[] {
 
 function drawBar(bar: Bar, column: number, columns: number, key: boolean): string {
   const isOpen = bar.to === Infinity;
-  const room = ((isOpen ? columns : bar.to + 1) - bar.from) * column - 3;
-  const label = wordOperation(bar.operation, { key });
+  const labelWidth = ((isOpen ? columns : bar.to + 1) - bar.from) * column - 3;
+  const label = describeOperation(bar.operation, { key });
   const fitting =
-    label.length <= room ? label.padEnd(room, '-') : `${label.slice(0, Math.max(0, room - 1))}…`;
+    label.length <= labelWidth
+      ? label.padEnd(labelWidth, '-')
+      : `${label.slice(0, Math.max(0, labelWidth - 1))}…`;
   const [left, right] = bar.role === 'culprit' ? ['[', ']'] : ['|', '|'];
   return `${left}${fitting}${isOpen ? '..' : right}`;
 }

@@ -10,13 +10,13 @@
  * - When an unconditional write is taken, all in-flight writes that no step needs to observe are taken just before it.
  */
 import type { Value } from '../history/operation.js';
-import { at, countWhile, leastFrom, obtain, sortedBy } from '../lists.js';
-import { changes, isKnown, type Step, type Timed, type Use } from './steps.js';
+import { at, countWhile, suffixMinima, getOrCreate, sortedBy } from '../lists.js';
+import { changes, isKnown, type Step, type Timed, type KeyAccess } from './steps.js';
 
 /** A step in a search. */
 export interface Entry extends Timed {
   readonly step: Step;
-  readonly uses: readonly Use[];
+  readonly uses: readonly KeyAccess[];
   /** True when it changes nothing. */
   readonly isRead: boolean;
   /**
@@ -30,8 +30,8 @@ export interface Entry extends Timed {
   /** Its bit in the masks of known steps, or in those of open steps. */
   bit: number;
   /** In a register, the value that the step requires, and the value that it writes. */
-  demanded: Place | undefined;
-  given: Place | undefined;
+  demanded: ValueUsage | undefined;
+  given: ValueUsage | undefined;
 }
 
 /** The current position of a search. See `Frame` in search.ts. */
@@ -42,7 +42,7 @@ interface Position {
 }
 
 /** Tracks the steps that require or set one value. */
-class Place {
+class ValueUsage {
   /** The known steps that require the value, and all steps that set it, ordered by end time. */
   readonly demanders: Entry[] = [];
   readonly sources: Entry[] = [];
@@ -57,13 +57,13 @@ class Place {
   knownSources = 0;
   openSources = 0;
   /** Computed lazily. */
-  need: Need | undefined;
+  need: ValueDemand | undefined;
 
   constructor(readonly value: Value) {}
 }
 
 /** Describes how often the key must be set back to a value. */
-interface Need {
+interface ValueDemand {
   /** A chain of steps that require the value. Each needs the value to be set once more than the preceding step does. */
   readonly chain: readonly {
     readonly start: number;
@@ -89,9 +89,9 @@ interface Need {
 export class Lookahead {
   /** Appending creates values that are not known beforehand, so values cannot be counted. */
   readonly hasAppends: boolean;
-  private readonly places = new Map<Value, Place>();
+  private readonly places = new Map<Value, ValueUsage>();
   /** The number of remaining steps that can distinguish values without requiring a specific one. */
-  private onlookers = 0;
+  private observers = 0;
   /** The required values, sorted. Set only if there are appends and no step excludes a value. */
   private readonly demandedTexts: readonly string[] | undefined;
 
@@ -101,11 +101,11 @@ export class Lookahead {
     private readonly open: readonly Entry[],
   ) {
     const entries = [...byEnd, ...open];
-    const placeOf = (value: Value) => obtain(this.places, value, () => new Place(value));
+    const usageOf = (value: Value) => getOrCreate(this.places, value, () => new ValueUsage(value));
     for (const entry of entries) {
       const use = useOf(entry);
-      if (use.requires !== undefined) entry.demanded = placeOf(use.requires);
-      if (use.sets !== undefined && changes(use)) entry.given = placeOf(use.sets);
+      if (use.requires !== undefined) entry.demanded = usageOf(use.requires);
+      if (use.sets !== undefined && changes(use)) entry.given = usageOf(use.sets);
       if (isKnown(entry)) entry.demanded?.demanders.push(entry);
       entry.given?.sources.push(entry);
       this.count(entry, 1);
@@ -124,7 +124,7 @@ export class Lookahead {
     const { demanded, given } = entry;
     const { looks, appends } = useOf(entry);
     const byKnown = isKnown(entry) ? by : 0;
-    if (looks || appends !== undefined) this.onlookers += by;
+    if (looks || appends !== undefined) this.observers += by;
     if (demanded !== undefined) {
       demanded.interests += by;
       demanded.demands += byKnown;
@@ -139,7 +139,7 @@ export class Lookahead {
   /** True if `other` is best taken just before `entry`, which overwrites it before any step can observe it. */
   hides(entry: Entry, other: Entry): boolean {
     return (
-      this.onlookers === 0 && (entry.demanded ?? other.demanded) === undefined && other.given?.interests === 0
+      this.observers === 0 && (entry.demanded ?? other.demanded) === undefined && other.given?.interests === 0
     );
   }
 
@@ -160,14 +160,14 @@ export class Lookahead {
 
   /** True if too few of the remaining steps set `value` to satisfy all the steps that will require it. */
   private isShort(value: Value, isThere: boolean, { horizon }: Position): boolean {
-    const place = this.places.get(value);
-    if (place === undefined || place.demands === 0) return false;
-    const { knownSources, openSources } = place;
+    const usage = this.places.get(value);
+    if (usage === undefined || usage.demands === 0) return false;
+    const { knownSources, openSources } = usage;
     const supply = Number(isThere) + knownSources + openSources;
     if (supply === 0) return true;
-    const { chain, chainSpare, swaps, swapSpare } = (place.need ??= this.needOf(place));
+    const { chain, chainSpare, swaps, swapSpare } = (usage.need ??= this.needOf(usage));
     const swap = countWhile(swaps, ({ end }) => end < horizon);
-    if (supply - place.swaps + (swapSpare[swap] ?? Infinity) < 0) return true;
+    if (supply - usage.swaps + (swapSpare[swap] ?? Infinity) < 0) return true;
     const first = countWhile(chain, ({ start }) => start <= horizon);
     const link = chain[first];
     if (link === undefined) return false;
@@ -178,7 +178,7 @@ export class Lookahead {
     return usable + first + at(chainSpare, first) < 0;
   }
 
-  private needOf({ value, demanders, sources }: Place): Need {
+  private needOf({ value, demanders, sources }: ValueUsage): ValueDemand {
     const { byStart, byEnd } = this;
     const showsOther = (entry: Entry) => {
       const { requires = value, sets = value } = useOf(entry);
@@ -214,8 +214,8 @@ export class Lookahead {
     return {
       chain,
       swaps,
-      chainSpare: leastFrom(chain.map(({ tooLate }, i) => -(i + 1) - tooLate)),
-      swapSpare: leastFrom(swaps.map((step, i) => swaps.length - 1 - i - tooLateFor(step))),
+      chainSpare: suffixMinima(chain.map(({ tooLate }, i) => -(i + 1) - tooLate)),
+      swapSpare: suffixMinima(swaps.map((step, i) => swaps.length - 1 - i - tooLateFor(step))),
     };
   }
 
@@ -244,6 +244,6 @@ export class Lookahead {
   }
 }
 
-function useOf({ uses }: Entry): Use {
-  return uses[0] as Use;
+function useOf({ uses }: Entry): KeyAccess {
+  return uses[0] as KeyAccess;
 }

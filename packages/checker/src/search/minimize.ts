@@ -4,11 +4,11 @@
  * counterexample is therefore a proof on its own.
  */
 import { at, countWhile, distinct, sortedBy } from '../lists.js';
-import { beginning, effectOf, hasDemand, withoutKeys, withoutUnnoticed } from './removal.js';
+import { beginning, effectOf, hasPrecondition, withoutKeys, withoutUnobserved } from './removal.js';
 import type { Verdict } from './search.js';
 import { isKnown, keysOf, type Step } from './steps.js';
 
-export interface Piece {
+export interface Counterexample {
   /** The steps in the order of their starts. */
   readonly steps: readonly Step[];
   /** The last step to end. */
@@ -22,7 +22,7 @@ export interface Piece {
 }
 
 /** Runs the search on candidate counterexamples, within one budget for all of them. */
-export interface Trials {
+export interface TrialRunner {
   judge(steps: readonly Step[]): Verdict;
   isSpent(): boolean;
 }
@@ -31,7 +31,7 @@ export interface Trials {
  * A binary search for the shortest failing prefix needs many slow trials, so a counterexample longer than this is
  * reduced first.
  */
-const BEGINNING_MAX = 5_000;
+const PREFIX_SEARCH_MAX = 5_000;
 /** The number of steps left intact in the first attempt. Each further attempt leaves four times as many. */
 const WHOLE_FIRST = 16;
 
@@ -40,15 +40,15 @@ export function minimize(
   steps: readonly Step[],
   keys: number,
   notReached: number | undefined,
-  trials: Trials,
-): Piece {
+  trials: TrialRunner,
+): Counterexample {
   const originals = new Map(steps.map((step) => [step.operation, step]));
   let piece = sortedBy(steps, ({ start }) => start);
-  let isSure = true;
+  let isMinimal = true;
 
   function tryPiece(candidate: Step[]): boolean {
     const verdict = trials.judge(candidate);
-    if (verdict.answer === 'stopped') isSure = false;
+    if (verdict.answer === 'stopped') isMinimal = false;
     if (verdict.answer !== 'no') return false;
     piece = candidate;
     notReached = verdict.notReached;
@@ -56,7 +56,7 @@ export function minimize(
   }
 
   /** Drops everything after the first end time that no linearization gets past. */
-  function cutEnd(): void {
+  function truncateTail(): void {
     const ends = distinct(sortedBy(piece.filter(isKnown), ({ end }) => end).map(({ end }) => end));
     const mayBePassed = (end: number) => trials.judge(beginning(piece, end)).answer !== 'no';
     piece = beginning(piece, notReached ?? at(ends, countWhile(ends.slice(0, -1), mayBePassed)));
@@ -70,9 +70,9 @@ export function minimize(
     for (let whole = WHOLE_FIRST; whole < piece.length; whole *= 4) {
       const early = piece.length - whole;
       const effects = piece.map((step, place) =>
-        place < early && isKnown(step) && hasDemand(step) ? effectOf(step) : step,
+        place < early && isKnown(step) && hasPrecondition(step) ? effectOf(step) : step,
       );
-      if (tryPiece(withoutUnnoticed(effects, 0, early))) return;
+      if (tryPiece(withoutUnobserved(effects, 0, early))) return;
     }
   }
 
@@ -83,14 +83,14 @@ export function minimize(
   }
 
   function dropDemands(size: number): void {
-    for (const unwanted of chunks(piece.filter(hasDemand), size)) {
+    for (const unwanted of chunks(piece.filter(hasPrecondition), size)) {
       tryPiece(piece.map((step) => (unwanted.has(step) ? effectOf(step) : step)));
     }
   }
 
   function dropSteps(size: number): void {
     for (let from = 0; from < piece.length && !trials.isSpent(); ) {
-      const smaller = withoutUnnoticed(piece, from, from + size);
+      const smaller = withoutUnobserved(piece, from, from + size);
       if (smaller.length === piece.length || !tryPiece(smaller)) from += size;
     }
   }
@@ -112,27 +112,27 @@ export function minimize(
   }
 
   const originalOf = (step: Step) => originals.get(step.operation) ?? step;
-  const isEffectOnly = (step: Step) => hasDemand(originalOf(step)) && !hasDemand(step);
+  const isEffectOnly = (step: Step) => hasPrecondition(originalOf(step)) && !hasPrecondition(step);
   const canDoWithout = ({ operation }: Step, candidate: readonly Step[]) => {
     return trials.judge(candidate.filter((step) => step.operation !== operation)).answer === 'yes';
   };
   const lastToEnd = () => piece.filter(isKnown).reduce((last, step) => (step.end > last.end ? step : last));
   /** Number of things that can be removed. */
-  const weigh = () => piece.length + piece.filter(hasDemand).length + keysOf(piece).length;
+  const weigh = () => piece.length + piece.filter(hasPrecondition).length + keysOf(piece).length;
 
-  if (notReached !== undefined || piece.length <= BEGINNING_MAX) cutEnd();
+  if (notReached !== undefined || piece.length <= PREFIX_SEARCH_MAX) truncateTail();
   if (notReached !== undefined) dropEarlyDemands();
   for (let share = 1; ; share *= 4) {
     const before = weigh();
     // Only trials that are inconclusive in the last pass make minimality uncertain.
-    isSure = true;
+    isMinimal = true;
     const chunk = Math.ceil(piece.length / share);
     dropKeys(Math.ceil(keys / share));
     dropDemands(chunk);
     dropSteps(chunk);
-    cutEnd();
+    truncateTail();
     if (chunk === 1 && weigh() === before) break;
-    isSure = false;
+    isMinimal = false;
     if (trials.isSpent()) break;
   }
   const isLastToBlame = canDoWithout(lastToEnd(), piece);
@@ -142,7 +142,7 @@ export function minimize(
     dropSteps(1);
   }
   const effectOnly = piece.filter(isEffectOnly).map(({ operation }) => operation);
-  return { steps: piece, last: lastToEnd(), minimal: isSure, effectOnly, isLastToBlame };
+  return { steps: piece, last: lastToEnd(), minimal: isMinimal, effectOnly, isLastToBlame };
 }
 
 function* chunks<T>(items: readonly T[], size: number): Generator<Set<T>> {

@@ -5,10 +5,18 @@
  * file only does bookkeeping; search.ts makes the decisions.
  */
 import type { Value } from '../history/operation.js';
-import { at, groupBy, least, obtain, sortedBy } from '../lists.js';
+import { at, groupBy, least, getOrCreate, sortedBy } from '../lists.js';
 import { type Entry, Lookahead } from './lookahead.js';
 import type { State } from './state.js';
-import { changes, changesAnything, isKnown, type Step, type Use, usesOf, type Way } from './steps.js';
+import {
+  changes,
+  changesAnything,
+  isKnown,
+  type Step,
+  type KeyAccess,
+  accessesOf,
+  type Way,
+} from './steps.js';
 import { tighten } from './tighten.js';
 
 /** A step that may come next, in one of its ways. */
@@ -20,9 +28,9 @@ export interface Choice {
 }
 
 /** A key access through which the open steps of one kind change a key. */
-interface Giver {
+interface OpenWriter {
   readonly kind: Entry['kind'];
-  readonly use: Use;
+  readonly use: KeyAccess;
 }
 
 export class Problem {
@@ -38,9 +46,9 @@ export class Problem {
   readonly lookahead: Lookahead | undefined;
   /** The end time by which it is evident without a search that no linearization exists, or Infinity. */
   readonly impossibleAt: number = Infinity;
-  private readonly givers: readonly Giver[];
+  private readonly openWriters: readonly OpenWriter[];
   /** Indexed by key, then by the value written. Writers that compute their value are stored under undefined. */
-  private readonly giving = new Map<number, Map<Value | undefined, Giver[]>>();
+  private readonly writersByValue = new Map<number, Map<Value | undefined, OpenWriter[]>>();
 
   constructor(
     steps: readonly Step[],
@@ -53,12 +61,12 @@ export class Problem {
     const entries = sortedBy(tightened ?? [], ({ start }) => start).map((step): Entry => {
       const isRead = !changesAnything(step);
       const name = isRead ? '' : JSON.stringify(step.ways);
-      const kind = obtain(kinds, name, () => ({ open: [], taken: 0, first: undefined }));
+      const kind = getOrCreate(kinds, name, () => ({ open: [], taken: 0, first: undefined }));
       return {
         step,
         start: step.start,
         end: step.end,
-        uses: usesOf(step),
+        uses: accessesOf(step),
         isRead,
         kind,
         rank: Infinity,
@@ -74,12 +82,12 @@ export class Problem {
       entry.bit = bit;
       entry.kind.open.push(entry);
     });
-    this.givers = this.open
+    this.openWriters = this.open
       .filter((entry) => entry === entry.kind.open[0])
       .flatMap(({ kind, uses }) => uses.filter(changes).map((use) => ({ kind, use })));
-    for (const [key, givers] of groupBy(this.givers, ({ use }) => use.key)) {
-      const byValue = obtain(this.giving, key, () => new Map<Value | undefined, Giver[]>());
-      for (const giver of givers) obtain(byValue, giver.use.sets, () => []).push(giver);
+    for (const [key, openWriters] of groupBy(this.openWriters, ({ use }) => use.key)) {
+      const byValue = getOrCreate(this.writersByValue, key, () => new Map<Value | undefined, OpenWriter[]>());
+      for (const writer of openWriters) getOrCreate(byValue, writer.use.sets, () => []).push(writer);
     }
     const byEnd = sortedBy(this.known, ({ end }) => end);
     byEnd.forEach((entry, rank) => (entry.rank = rank));
@@ -108,14 +116,14 @@ export class Problem {
 
   /** In a register, returns the open steps that have started by `horizon` and write `value`. */
   leaving(value: Value, horizon: number): Entry[] {
-    const givers = this.giving.get(0)?.get(value) ?? [];
-    return givers.map(({ kind }) => nextOf(kind, horizon)).filter((entry) => entry !== undefined);
+    const openWriters = this.writersByValue.get(0)?.get(value) ?? [];
+    return openWriters.map(({ kind }) => nextOf(kind, horizon)).filter((entry) => entry !== undefined);
   }
 
   /** All ways of open steps that have begun by `horizon`. The oldest is last, and so tried first. */
   everyOpen(horizon: number): Choice[] {
     const choices = new Map<Way, Choice>();
-    for (const { kind, use } of this.givers) {
+    for (const { kind, use } of this.openWriters) {
       const entry = nextOf(kind, horizon);
       if (entry !== undefined) choices.set(use.way, { entry, way: use.way });
     }
@@ -131,12 +139,12 @@ export class Problem {
     const looked = new Set<Way>();
     const wanted = this.open.length === 0 ? [] : blocked.flatMap(({ uses }) => unmet(uses, state));
     for (const { key, requires } of wanted) {
-      const byValue = this.giving.get(key);
-      const givers =
+      const byValue = this.writersByValue.get(key);
+      const openWriters =
         requires === undefined
           ? (byValue?.values() ?? [])
           : [byValue?.get(requires), byValue?.get(undefined)];
-      for (const ofValue of givers) {
+      for (const ofValue of openWriters) {
         for (const {
           kind,
           use: { way, sets },
@@ -175,7 +183,7 @@ function nextOf({ open, taken }: Entry['kind'], horizon: number): Entry | undefi
  * Returns the key accesses of one way whose required value is not present. If there are none but the way still cannot
  * run, returns those that inspect their key, since they need a different value.
  */
-function unmet(uses: readonly Use[], state: State): Use[] {
+function unmet(uses: readonly KeyAccess[], state: State): KeyAccess[] {
   const missing = uses.filter(
     ({ key, requires }) => requires !== undefined && requires !== state.values[key],
   );
@@ -200,9 +208,9 @@ function assignBits(byStart: readonly Entry[], byEnd: readonly Entry[]): number 
 function firstUnwritten(entries: readonly Entry[], initial: Value): number {
   const written = new Map<number, Set<Value | undefined>>();
   for (const { uses } of entries) {
-    for (const use of uses) if (changes(use)) obtain(written, use.key, () => new Set()).add(use.sets);
+    for (const use of uses) if (changes(use)) getOrCreate(written, use.key, () => new Set()).add(use.sets);
   }
-  const isUnwritten = ({ key, requires = initial }: Use) => {
+  const isUnwritten = ({ key, requires = initial }: KeyAccess) => {
     const values = written.get(key);
     return requires !== initial && !values?.has(requires) && !values?.has(undefined);
   };

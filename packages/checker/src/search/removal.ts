@@ -4,7 +4,7 @@
  * ones.
  */
 import type { Value } from '../history/operation.js';
-import { countWhile, groupBy, leastFrom, mostUpTo, obtain, sortedBy } from '../lists.js';
+import { countWhile, groupBy, suffixMinima, prefixMaxima, getOrCreate, sortedBy } from '../lists.js';
 import {
   changes,
   changesAnything,
@@ -13,8 +13,8 @@ import {
   makeMove,
   type Step,
   type Timed,
-  type Use,
-  usesOf,
+  type KeyAccess,
+  accessesOf,
   writes,
 } from './steps.js';
 
@@ -32,7 +32,7 @@ export function beginning(steps: readonly Step[], end: number): Step[] {
 }
 
 /** True if the step is a conditional write: it writes only if its precondition holds. */
-export function hasDemand({ ways: [way = [], other] }: Step): boolean {
+export function hasPrecondition({ ways: [way = [], other] }: Step): boolean {
   const demands = way.some(({ requires, excludes, tally, adds, sets }) => {
     return requires !== undefined || excludes !== undefined || (tally ?? (adds && sets)) !== undefined;
   });
@@ -73,39 +73,42 @@ export function withoutKeys(steps: readonly Step[], dropped: ReadonlySet<number>
  * must be in start order. The last write of each value is kept regardless, so that a person reading the counterexample
  * can see where the value came from and that it was overwritten.
  */
-export function withoutUnnoticed(steps: readonly Step[], from: number, to: number): Step[] {
+export function withoutUnobserved(steps: readonly Step[], from: number, to: number): Step[] {
   const left = new Set(steps.filter((step, place) => place < from || place >= to || changesAnything(step)));
-  const byKey = groupBy([...left].flatMap(usesOf), ({ key }) => key);
-  const witnesses = new Map<number, Witnesses>();
-  const isNoticed = (use: Use) => {
+  const byKey = groupBy([...left].flatMap(accessesOf), ({ key }) => key);
+  const observersByKey = new Map<number, KeyObservers>();
+  const isNoticed = (use: KeyAccess) => {
     return (
       changes(use) &&
-      obtain(witnesses, use.key, () => new Witnesses(byKey.get(use.key) ?? [])).mayNotice(use, left)
+      getOrCreate(observersByKey, use.key, () => new KeyObservers(byKey.get(use.key) ?? [])).mayNotice(
+        use,
+        left,
+      )
     );
   };
   // Iterate in start order: the removal of a step relies on steps that start after it ended, and those are still
   // present.
   for (const step of steps.slice(from, to))
-    if (left.has(step) && !usesOf(step).some(isNoticed)) left.delete(step);
+    if (left.has(step) && !accessesOf(step).some(isNoticed)) left.delete(step);
   return [...left];
 }
 
 /** Determines which accesses to one key could observe a write, and which writes may have hidden it from them. */
-class Witnesses {
+class KeyObservers {
   /** The accesses that require each value. */
   private readonly demanding = new Map<Value, Spans>();
   /** Accesses that can distinguish values without requiring a specific one. */
-  private readonly onlookers: Spans;
+  private readonly observers: Spans;
   private readonly noticesAnyAppend: boolean;
   /** The accesses that set each value, ordered by end time. */
-  private readonly sources: Map<Value, Use[]>;
+  private readonly sources: Map<Value, KeyAccess[]>;
   /** Accesses that definitely set a value. */
   private readonly setters: Spans;
 
-  constructor(uses: readonly Use[]) {
+  constructor(uses: readonly KeyAccess[]) {
     for (const [value, group] of groupBy(uses, (use) => use.requires))
       this.demanding.set(value, new Spans(group));
-    this.onlookers = new Spans(uses.filter(({ looks, appends }) => looks || appends !== undefined));
+    this.observers = new Spans(uses.filter(({ looks, appends }) => looks || appends !== undefined));
     this.noticesAnyAppend = uses.some(({ looks }) => looks) || this.demanding.size > DEMANDED_MAX;
     this.sources = groupBy(
       sortedBy(uses.filter(changes), ({ end }) => end),
@@ -115,7 +118,7 @@ class Witnesses {
   }
 
   /** True if any step could observe that a write took effect. Conservative: returns true when in doubt. */
-  mayNotice({ step, start, end, sets, appends = '' }: Use, left: ReadonlySet<Step>): boolean {
+  mayNotice({ step, start, end, sets, appends = '' }: KeyAccess, left: ReadonlySet<Step>): boolean {
     if (sets === undefined) {
       // Every later step sees the appended string unless the value was overwritten, in which case the append can be
       // omitted.
@@ -128,7 +131,7 @@ class Witnesses {
     // Steps that start after this time cannot read the written value, because another write has completed since.
     const hiddenAfter = this.setters.firstEndAfter(end);
     const demanding = this.demanding.get(sets);
-    if (this.onlookers.countBetween(start, hiddenAfter) > 0 || demanding?.countBetween(start, hiddenAfter))
+    if (this.observers.countBetween(start, hiddenAfter) > 0 || demanding?.countBetween(start, hiddenAfter))
       return true;
     if (!demanding?.countAfter(hiddenAfter)) return false;
     // Keep the write unless another write of the value remains that ends no earlier and starts in time.
@@ -152,8 +155,8 @@ export class Spans {
   constructor(spans: readonly Timed[]) {
     this.byStart = sortedBy(spans, ({ start }) => start);
     this.byEnd = sortedBy(spans, ({ end }) => end);
-    this.firstEnds = leastFrom(this.byStart.map(({ end }) => end));
-    this.lastStarts = mostUpTo(this.byEnd.map(({ start }) => start));
+    this.firstEnds = suffixMinima(this.byStart.map(({ end }) => end));
+    this.lastStarts = prefixMaxima(this.byEnd.map(({ start }) => start));
   }
 
   /** How many start after `time`. */

@@ -21,7 +21,7 @@
 import { at, least } from '../lists.js';
 import type { Entry } from './lookahead.js';
 import { type Choice, flip, type Problem } from './problem.js';
-import { Seen } from './seen.js';
+import { VisitedSet } from './visited-set.js';
 import { State } from './state.js';
 import { isKnown } from './steps.js';
 
@@ -72,7 +72,7 @@ interface Frame {
 
 class Search {
   private readonly state: State;
-  private readonly seen: Seen;
+  private readonly seen: VisitedSet;
   /**
    * The encoded configuration for the visited set. Its key is the number of steps started, the state, and a mask of the
    * in-flight writes. Its cost bits are the masks of the in-flight reads and of the open steps used.
@@ -89,7 +89,7 @@ class Search {
     this.state = new State(problem.keys, problem.initial);
     this.slotWords = Math.ceil(problem.slots / 32);
     this.words = new Int32Array(2 + 2 * this.slotWords + problem.openTaken.length);
-    this.seen = new Seen(2 + this.slotWords);
+    this.seen = new VisitedSet(2 + this.slotWords);
   }
 
   run(): Verdict {

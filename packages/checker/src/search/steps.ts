@@ -87,7 +87,7 @@ export function keysOf(steps: readonly Step[]): number[] {
  * and what it leaves afterward. A value that depends on the previous one is represented as appending ''. `adds` is set
  * if the way writes the key only by additions.
  */
-export interface Use extends Move, Timed {
+export interface KeyAccess extends Move, Timed {
   readonly step: Step;
   readonly way: Way;
   /** True if it can distinguish values by some means other than `requires`. */
@@ -95,15 +95,15 @@ export interface Use extends Move, Timed {
 }
 
 /** Returns one access for each way of the step and each key of that way. */
-export function usesOf(step: Step): Use[] {
-  const uses: Use[] = [];
+export function accessesOf(step: Step): KeyAccess[] {
+  const uses: KeyAccess[] = [];
   for (const way of step.ways) {
     // Most ways have one move on one key, and need no look-up.
-    const byKey = way.length > 1 || way[0]?.tally ? new Map<number, Use>() : undefined;
+    const byKey = way.length > 1 || way[0]?.tally ? new Map<number, KeyAccess>() : undefined;
     for (const move of way) {
       for (const key of keysOfMove(move)) {
         let use = byKey?.get(key);
-        if (use === undefined) uses.push((use = emptyUse(step, way, key)));
+        if (use === undefined) uses.push((use = emptyAccess(step, way, key)));
         byKey?.set(key, use);
         fold(use, move);
       }
@@ -112,13 +112,13 @@ export function usesOf(step: Step): Use[] {
   return uses;
 }
 
-function emptyUse(step: Step, way: Way, key: number): Use {
+function emptyAccess(step: Step, way: Way, key: number): KeyAccess {
   const { start, end } = step;
   const { requires, excludes, tally, sets, appends, adds } = makeMove(key, {});
   return { key, requires, excludes, tally, sets, appends, adds, step, way, start, end, looks: false };
 }
 
-function fold(use: Use, move: Move): void {
+function fold(use: KeyAccess, move: Move): void {
   const { requires, excludes, tally, sets, appends, adds } = move;
   const isUnwritten = !writes(use);
   if (isUnwritten && use.requires === undefined) use.requires = requires;

@@ -13,11 +13,11 @@
  * leaves little to search.
  */
 import type { Value } from '../history/operation.js';
-import { at, countWhile, least, most, obtain, sortedBy } from '../lists.js';
+import { at, countWhile, least, most, getOrCreate, sortedBy } from '../lists.js';
 import { changes, isKnown, makeMove, type Move, type Step } from './steps.js';
 
 /** Limits how often a value is revisited, on average. More visits would do no harm. */
-const LOOKS_PER_STEP = 20;
+const VISITS_PER_STEP = 20;
 /** Represents all values that no step compares against. A lone surrogate is never a real value (text.ts). */
 const UNSEEN = '\ud800';
 
@@ -29,7 +29,7 @@ interface Span {
   end: number;
 }
 
-interface Place {
+interface ValueSpans {
   readonly value: Value;
   readonly sources: Span[];
   /** Steps that definitely took effect and require the value. */
@@ -65,15 +65,15 @@ export function tighten(steps: readonly Step[], initial: Value): readonly Step[]
 function narrowAll(spans: readonly Span[], initial: Value): boolean {
   const byStart = sortedBy(spans, ({ start }) => start);
   const byEnd = sortedBy(spans.filter(isKnown), ({ end }) => end);
-  const places = new Map<Value, Place>();
-  const placeOf = (value: Value) =>
-    obtain(places, value, (): Place => ({ value, sources: [], demanders: [] }));
+  const spansByValue = new Map<Value, ValueSpans>();
+  const spansOf = (value: Value) =>
+    getOrCreate(spansByValue, value, (): ValueSpans => ({ value, sources: [], demanders: [] }));
   for (const span of spans) {
     const { sets, requires } = span.move;
-    if (sets !== undefined && changes(span.move)) placeOf(sets).sources.push(span);
-    if (requires !== undefined && isKnown(span)) placeOf(requires).demanders.push(span);
+    if (sets !== undefined && changes(span.move)) spansOf(sets).sources.push(span);
+    if (requires !== undefined && isKnown(span)) spansOf(requires).demanders.push(span);
   }
-  const waiting = new Set(places.values());
+  const waiting = new Set(spansByValue.values());
   let isPossible = true;
 
   /** Clamps a span to the interval from `start` to `end`, and queues the affected values for another visit. */
@@ -81,15 +81,15 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
     if (start <= span.start && span.end <= end) return;
     const { requires, sets } = span.move;
     const isNowKnown = !isKnown(span) && end < Infinity;
-    if (isNowKnown && requires !== undefined && requires !== sets) placeOf(requires).demanders.push(span);
+    if (isNowKnown && requires !== undefined && requires !== sets) spansOf(requires).demanders.push(span);
     span.start = Math.max(span.start, start);
     span.end = Math.min(span.end, end);
-    for (const value of [requires, sets]) if (value !== undefined) waiting.add(placeOf(value));
+    for (const value of [requires, sets]) if (value !== undefined) waiting.add(spansOf(value));
     if (span.start > span.end) isPossible = false;
   }
 
   /** Narrows the steps around a value that has one source. If `source` is undefined, it is the key's initial value. */
-  function narrow({ value, sources: [source], demanders }: Place): void {
+  function narrow({ value, sources: [source], demanders }: ValueSpans): void {
     if (source !== undefined) {
       limit(
         source,
@@ -114,14 +114,14 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
       if (isInTheWay(span, span.end)) limit(span, -Infinity, from);
   }
 
-  let looks = LOOKS_PER_STEP * spans.length;
-  for (const place of waiting) {
-    if (looks-- === 0 || !isPossible) break;
-    waiting.delete(place);
-    if (place.demanders.length === 0) continue;
-    const origins = place.sources.length + Number(place.value === initial);
+  let visitsLeft = VISITS_PER_STEP * spans.length;
+  for (const valueSpans of waiting) {
+    if (visitsLeft-- === 0 || !isPossible) break;
+    waiting.delete(valueSpans);
+    if (valueSpans.demanders.length === 0) continue;
+    const origins = valueSpans.sources.length + Number(valueSpans.value === initial);
     if (origins === 0) return false;
-    if (origins === 1) narrow(place);
+    if (origins === 1) narrow(valueSpans);
   }
   return isPossible;
 }

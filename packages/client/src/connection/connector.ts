@@ -16,7 +16,7 @@ import {
   withCause,
 } from '@kvd/protocol';
 import { Link, type OpenSocket } from './link.js';
-import { Roster } from './roster.js';
+import { EndpointList } from './endpoint-list.js';
 
 export interface ConnectorHost {
   /**
@@ -46,20 +46,20 @@ export interface ConnectorOptions {
 const DIAL_STAGGER_MS = 300;
 const DIALS_MAX = 3;
 /** The client fails over if a replica gives no useful response for this long. Doubles with each failover. */
-const USELESS_MS = 1_500;
-const USELESS_DOUBLINGS_MAX = 3;
+const NO_PROGRESS_MS = 1_500;
+const NO_PROGRESS_DOUBLINGS_MAX = 3;
 /** A replica that has responded only with "unavailable" for this long may be partitioned from the others. */
 const REFUSING_MS = 500;
 /** How long a replica is avoided after the client has failed over from it. */
 const AVOID_MS = 1_000;
 /** A longer gap between ticks means that this process was stalled. */
-export const HELD_UP_MS = 250;
+export const PROCESS_STALL_MS = 250;
 
 export class Connector implements SenderHost<Link> {
   /** The active link. */
   current: Link | null = null;
   clusterId = '';
-  readonly roster: Roster;
+  readonly roster: EndpointList;
   private readonly links = new Map<string, Link>();
   /** Links that were closed and whose sockets still exist. */
   private readonly ending = new Set<Promise<void>>();
@@ -73,7 +73,7 @@ export class Connector implements SenderHost<Link> {
     private readonly host: ConnectorHost,
     private readonly now: () => number,
   ) {
-    this.roster = new Roster(options.endpoints, options.random);
+    this.roster = new EndpointList(options.endpoints, options.random);
   }
 
   /** Request ids are unique across all links of a client. */
@@ -95,11 +95,11 @@ export class Connector implements SenderHost<Link> {
   /** `wanted`: there is something to send, so connect if necessary. */
   tick(wanted: boolean): void {
     const nowMs = this.now();
-    const heldUp = nowMs - this.tickedMs > HELD_UP_MS;
+    const wasStalled = nowMs - this.tickedMs > PROCESS_STALL_MS;
     this.tickedMs = nowMs;
     for (const link of this.links.values()) {
       // This process was not reading its sockets, so the silence is no evidence against the replica.
-      if (heldUp) link.hear(nowMs);
+      if (wasStalled) link.hear(nowMs);
       else if (!link.checkLife(nowMs, () => this.nextRequestId())) {
         this.roster.avoid(link.address, nowMs, AVOID_MS * 2);
         this.drop(link, new KvdError('KVD_UNAVAILABLE', `${link.address} does not answer`), true);
@@ -109,7 +109,7 @@ export class Connector implements SenderHost<Link> {
     }
     if (this.current !== null) {
       this.followLeader(nowMs);
-      this.leaveUseless(this.current, nowMs);
+      this.failOverIfStuck(this.current, nowMs);
     } else if (wanted) this.dialMore(nowMs);
   }
 
@@ -120,7 +120,7 @@ export class Connector implements SenderHost<Link> {
   refused(link: Link, code: ErrorCode): boolean {
     if (!this.leave(link, code)) this.useful(link, this.now());
     if (code !== 'KVD_UNAUTHENTICATED') return false;
-    const token = this.presentToken();
+    const token = this.currentToken();
     if (token === link.token || token instanceof KvdError) return false;
     this.drop(link, new KvdError(code, 'its token is out of date'), false);
     return true;
@@ -182,10 +182,10 @@ export class Connector implements SenderHost<Link> {
     else if (link.leads) this.use(link, false);
   }
 
-  private leaveUseless(link: Link, nowMs: number): void {
+  private failOverIfStuck(link: Link, nowMs: number): void {
     if (link.outstanding.size === 0) return;
-    const patienceMs = USELESS_MS * 2 ** Math.min(this.rotations, USELESS_DOUBLINGS_MAX);
-    if (nowMs - link.usefulMs < patienceMs) return;
+    const timeoutMs = NO_PROGRESS_MS * 2 ** Math.min(this.rotations, NO_PROGRESS_DOUBLINGS_MAX);
+    if (nowMs - link.usefulMs < timeoutMs) return;
     link.usefulMs = nowMs;
     this.rotate(link, nowMs);
   }
@@ -205,7 +205,7 @@ export class Connector implements SenderHost<Link> {
   private open(address: string, purpose: Link['purpose'], nowMs: number): void {
     if (this.closed) return;
     const { name, handshakeTimeoutMs, openSocket } = this.options;
-    const token = this.presentToken();
+    const token = this.currentToken();
     if (token instanceof KvdError) return this.onFailed(address, token);
     const link = new Link(address, purpose, nowMs, token);
     this.links.set(address, link);
@@ -225,7 +225,7 @@ export class Connector implements SenderHost<Link> {
    * Returns the application's current token (empty for none), or an error if the token callback did not return a valid
    * one.
    */
-  private presentToken(): string | KvdError {
+  private currentToken(): string | KvdError {
     try {
       return this.options.token?.() ?? '';
     } catch (error) {

@@ -1,10 +1,10 @@
 /** Waits until a new client is connected or has definitely failed to connect. */
 import { type ErrorCode, KvdError, type Welcome, withCause } from '@kvd/protocol';
 import type { ClientSocketOptions } from '@kvd/socket';
-import { type Connector, HELD_UP_MS } from './connector.js';
+import { type Connector, PROCESS_STALL_MS } from './connector.js';
 import type { OpenSocket } from './link.js';
 
-const LOOK_EVERY_MS = 5;
+const POLL_INTERVAL_MS = 5;
 /** Error codes with which a replica rejects a client permanently. */
 const REFUSALS: readonly (ErrorCode | undefined)[] = [
   'KVD_WRONG_CLUSTER',
@@ -40,12 +40,12 @@ export async function firstConnection(
       throw withCause(new KvdError('KVD_CLOSED', 'aborted while connecting'), signal.reason);
     const nowMs = now();
     // After this process was stalled, the responses that arrived during the stall are still unread.
-    if (nowMs - lastMs > HELD_UP_MS || (!countsLookups && connector.isLookingUp))
+    if (nowMs - lastMs > PROCESS_STALL_MS || (!countsLookups && connector.isLookingUp))
       deadlineMs += nowMs - lastMs;
     lastMs = nowMs;
     const failure = failureOf(connector.roster.errors(), nowMs >= deadlineMs, timeoutMs, failsFast);
     if (failure !== null) throw failure;
-    await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY_MS));
+    await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
   }
   await refuseOtherCluster(connector);
 }
@@ -84,7 +84,7 @@ function failureOf(
 }
 
 /** How long to wait for the other endpoints, so that an unresponsive one does not delay the application. */
-const OTHERS_SILENT_MS = 300;
+const OTHER_ENDPOINT_TIMEOUT_MS = 300;
 
 /**
  * Checks that the endpoints given to a new client belong to one cluster. A replica that lost its disk may have
@@ -129,7 +129,7 @@ function welcomeOf(
       resolve(welcome);
     };
     const none = (): void => end();
-    const timer = setTimeout(none, OTHERS_SILENT_MS);
+    const timer = setTimeout(none, OTHER_ENDPOINT_TIMEOUT_MS);
     const events = { onWelcome: end, onClosed: none, onResponse: none, onWatchMessage: none, onMoving: none };
     const socket = openSocket(endpoint, options, events);
   });

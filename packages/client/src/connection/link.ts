@@ -2,7 +2,7 @@
  * A connection to one replica. Tracks its outstanding requests and checks the replica's liveness with pings.
  * connector.ts opens links and selects the active one.
  */
-import type { Line, Operation, WatchMessage, WatchRequest, Welcome } from '@kvd/protocol';
+import type { SenderLink, Operation, WatchMessage, WatchRequest, Welcome } from '@kvd/protocol';
 import { ClientSocket, type ClientSocketEvents, type ClientSocketOptions } from '@kvd/socket';
 
 /** Opens a connection to a replica. Tests inject their own. */
@@ -37,7 +37,7 @@ const WATCH_SILENT_MS = 15_000;
  */
 const PING_KEY = new Uint8Array([0]);
 
-export class Link implements Line {
+export class Link implements SenderLink {
   readonly outstanding = new Map<number, Operation>();
   readonly watches = new Map<number, WatchTarget>();
   welcome: Welcome | null = null;
@@ -46,7 +46,7 @@ export class Link implements Line {
   /** When the last useful response arrived, or when waiting for one began. */
   usefulMs: number;
   /** When the outstanding ping was sent, or null if there is none. */
-  private askedMs: number | null = null;
+  private pingSentMs: number | null = null;
   private socket: ReturnType<OpenSocket> | null = null;
 
   constructor(
@@ -93,7 +93,7 @@ export class Link implements Line {
   /** Records a sign of life. */
   hear(nowMs: number): void {
     this.heardMs = nowMs;
-    this.askedMs = null;
+    this.pingSentMs = null;
   }
 
   /**
@@ -113,20 +113,20 @@ export class Link implements Line {
 
   /** Whether the replica has been silent long enough to be pinged. */
   isSilent(nowMs: number): boolean {
-    return this.askedMs !== null || nowMs - this.heardMs >= this.silenceMs;
+    return this.pingSentMs !== null || nowMs - this.heardMs >= this.silenceMs;
   }
 
   /** Sends a ping when one is due. Returns false when the replica did not answer one in time. */
   checkLife(nowMs: number, nextRequestId: () => number): boolean {
     const { silenceMs } = this;
     if (silenceMs === Number.POSITIVE_INFINITY) {
-      this.askedMs = null;
+      this.pingSentMs = null;
       return true;
     }
     if (this.socket?.isMoving()) this.onMoving(nowMs);
-    if (this.askedMs !== null) return nowMs - this.askedMs < PING_MS;
+    if (this.pingSentMs !== null) return nowMs - this.pingSentMs < PING_MS;
     if (nowMs - this.heardMs < silenceMs) return true;
-    this.askedMs = nowMs;
+    this.pingSentMs = nowMs;
     const ping = {
       type: 'get',
       timeoutMs: PING_MS,

@@ -20,8 +20,9 @@ export async function connectByPipe(
   options: Omit<ConnectOptions, 'endpoints' | 'tls'>,
   pathOf: () => string,
 ): Promise<KvdClient> {
-  const senseless = ['endpoints', 'tls'].find((name) => name in options);
-  if (senseless !== undefined) throw bad(`'${senseless}': this client uses the replica of its own program`);
+  const inapplicable = ['endpoints', 'tls'].find((name) => name in options);
+  if (inapplicable !== undefined)
+    throw bad(`'${inapplicable}': this client uses the replica of its own program`);
   const openSocket: OpenSocket = (address, socketOptions, events) =>
     new ClientSocket(
       address,

@@ -99,10 +99,10 @@ export class Caller {
     task: Task,
     interpret: (response: Response) => T,
     options: OperationOptions | undefined,
-    kept?: readonly string[],
+    supported?: readonly string[],
     name: string = task.type,
   ): Promise<T> {
-    checkOptions(options, kept);
+    checkOptions(options, supported);
     const { dispatcher, settings } = this;
     const timeoutMs =
       options?.timeoutMs === undefined ? settings.timeoutMs : checkTimeout('timeoutMs', options.timeoutMs);
@@ -118,7 +118,7 @@ export class Caller {
       const onError = (error: KvdError): void => {
         if (error.code === 'KVD_CLOSED' && dispatcher.over.aborted)
           error.message = `the client was closed before ${name}${key ? ` '${utf8(key)}'` : ''} had ended`;
-        end(withProgramStack(error));
+        end(withCallerStack(error));
       };
       const onAnswer = (response: Response): void => {
         try {
@@ -172,7 +172,7 @@ export class Caller {
  * promise is chained to this one, because V8 then lists the functions that await it. Successful calls pay nothing for
  * this.
  */
-async function withProgramStack(error: Error): Promise<never> {
+async function withCallerStack(error: Error): Promise<never> {
   await new Promise<void>((resolve) => queueMicrotask(resolve));
   Error.captureStackTrace(error);
   throw error;

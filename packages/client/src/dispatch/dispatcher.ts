@@ -28,7 +28,7 @@ const SWEEP_MS = 25;
  */
 const CONTROL_TIMEOUT_MS = 1_500;
 /** How long close() waits for the session to close. Closing it only saves the cluster some space. */
-const GOODBYE_MS = 250;
+const SESSION_CLOSE_TIMEOUT_MS = 250;
 
 export class Dispatcher {
   readonly connector: Connector;
@@ -36,7 +36,7 @@ export class Dispatcher {
   private readonly sender: Sender<Link>;
   /** No deadline and no attempt is due before this time. */
   private nextWakeMs = Number.POSITIVE_INFINITY;
-  private sweeper: NodeJS.Timeout | null = null;
+  private sweepTimer: NodeJS.Timeout | null = null;
   private readonly keeper: NodeJS.Timeout;
   private readonly end = new AbortController();
   private closing: Promise<void> | null = null;
@@ -133,7 +133,9 @@ export class Dispatcher {
 
   private async shutDown(): Promise<void> {
     this.endAll('KVD_CLOSED', 'the client was closed');
-    await new Promise<void>((resolve) => this.sender.closeSession(this.now(), GOODBYE_MS, resolve));
+    await new Promise<void>((resolve) =>
+      this.sender.closeSession(this.now(), SESSION_CLOSE_TIMEOUT_MS, resolve),
+    );
     this.stopSweeper();
     await this.connector.close();
     // Operations that just failed may trigger others, which fail here along with their timers.
@@ -176,15 +178,15 @@ export class Dispatcher {
 
   /** `dial`: connect at once, not at the next sweep. */
   private startSweeper(dial = true): void {
-    if (this.sweeper !== null) return;
-    this.sweeper = setInterval(() => this.sweep(), SWEEP_MS);
+    if (this.sweepTimer !== null) return;
+    this.sweepTimer = setInterval(() => this.sweep(), SWEEP_MS);
     this.connector.startTicking();
     if (dial && this.connector.current === null) this.connector.tick(true);
   }
 
   private stopSweeper(): void {
-    if (this.sweeper !== null) clearInterval(this.sweeper);
-    this.sweeper = null;
+    if (this.sweepTimer !== null) clearInterval(this.sweepTimer);
+    this.sweepTimer = null;
   }
 
   private sweep(): void {

@@ -7,7 +7,7 @@ import { type Bytes, ownedBytes } from '../bytes.js';
 import { bad, checkObject } from '../checks.js';
 import { type Entry, toValue, type Value } from '../entry.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
-import type { Parts } from '../ownership/ownership.js';
+import type { ClientContext } from '../ownership/ownership.js';
 import { Membership } from './membership.js';
 import { observeRange } from './observe-range.js';
 
@@ -31,7 +31,7 @@ export class Group {
 
   /** @internal */
   constructor(
-    private readonly parts: Parts,
+    private readonly parts: ClientContext,
     readonly name: string,
   ) {
     if (typeof name !== 'string' || name === '') throw bad('a group needs a name');

@@ -13,13 +13,13 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Bytes } from '../bytes.js';
 import type { Lease } from '../lease.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
-import { GOODBYE_MS, type Parts } from '../ownership/ownership.js';
+import { REVOKE_TIMEOUT_MS, type ClientContext } from '../ownership/ownership.js';
 import { op } from '../txn.js';
 
-const PAUSE_MS = 250;
-const GOODBYE = { timeoutMs: GOODBYE_MS };
+const RETRY_DELAY_MS = 250;
+const CLEANUP_OPTIONS = { timeoutMs: REVOKE_TIMEOUT_MS };
 
-export interface MembershipPlace {
+export interface MembershipSpec {
   readonly id: string;
   readonly key: string;
   readonly value: Bytes;
@@ -47,14 +47,14 @@ export class Membership {
   private readonly keep: () => void;
 
   private constructor(
-    private readonly parts: Parts,
-    private readonly place: MembershipPlace,
+    private readonly parts: ClientContext,
+    private readonly place: MembershipSpec,
   ) {
     this.id = place.id;
     this.signal = this.lost.signal;
     this.keep = parts.belongings.add(async () => {
       this.end(new KvdError('KVD_CLOSED', 'the client was closed'));
-      const ended = this.endLeases(GOODBYE);
+      const ended = this.revokeLeases(CLEANUP_OPTIONS);
       // Once the client is closed, leave() has nothing left to do.
       this.leases = [];
       await ended.catch(() => undefined);
@@ -62,11 +62,15 @@ export class Membership {
   }
 
   /** @internal Resolves when the member has joined. */
-  static async enter(parts: Parts, place: MembershipPlace, options: MutationOptions): Promise<Membership> {
+  static async enter(
+    parts: ClientContext,
+    place: MembershipSpec,
+    options: MutationOptions,
+  ): Promise<Membership> {
     const member = new Membership(parts, place);
     try {
-      const revision = await member.enterOnce(options);
-      void member.stay(revision);
+      const revision = await member.joinOnce(options);
+      void member.maintain(revision);
       return member;
     } catch (error) {
       member.left.abort();
@@ -80,11 +84,11 @@ export class Membership {
     checkOptions(options);
     this.left.abort();
     this.keep();
-    await this.endLeases(options);
+    await this.revokeLeases(options);
   }
 
   /** Grants a lease and writes the key. Resolves with the revision of the write. */
-  private async enterOnce(options: MutationOptions): Promise<number> {
+  private async joinOnce(options: MutationOptions): Promise<number> {
     const { key, value, ttlMs, beside = [] } = this.place;
     const lease = await this.parts.leases.grant({ ...options, ttlMs, keepAlive: true });
     // From now on leave() revokes this lease, so an in-flight write of the key is either undone or rejected.
@@ -98,13 +102,13 @@ export class Membership {
       await this.place.onEntered?.(revision, options);
       return revision;
     } catch (error) {
-      void this.endLeases(GOODBYE).catch(() => undefined);
+      void this.revokeLeases(CLEANUP_OPTIONS).catch(() => undefined);
       throw error;
     }
   }
 
   /** Revokes all leases, which deletes the key whichever of them it is attached to. */
-  private async endLeases(options: MutationOptions | undefined): Promise<void> {
+  private async revokeLeases(options: MutationOptions | undefined): Promise<void> {
     const end = async (lease: Lease): Promise<void> => {
       lease.stopKeepAlive();
       try {
@@ -118,13 +122,13 @@ export class Membership {
   }
 
   /** Rejoins whenever the key disappears. */
-  private async stay(entered: number): Promise<void> {
+  private async maintain(entered: number): Promise<void> {
     const { signal } = this.left;
     let revision = entered;
     while (!signal.aborted) {
       await this.untilGone(revision);
       if (signal.aborted) return;
-      void this.endLeases(GOODBYE).catch(() => undefined);
+      void this.revokeLeases(CLEANUP_OPTIONS).catch(() => undefined);
       revision = await this.enterAgain();
     }
   }
@@ -141,7 +145,7 @@ export class Membership {
         if (event.type === 'delete') return;
     } catch {
       // Compacted, or a more serious error. Rejoining is correct in any case, or reveals why it is impossible.
-      await sleep(PAUSE_MS, undefined, { signal }).catch(() => undefined);
+      await sleep(RETRY_DELAY_MS, undefined, { signal }).catch(() => undefined);
     }
   }
 
@@ -149,13 +153,13 @@ export class Membership {
     const { signal } = this.left;
     while (!signal.aborted) {
       try {
-        return await this.enterOnce({});
+        return await this.joinOnce({});
       } catch (error) {
-        const mayPass =
+        const isTransient =
           error instanceof KvdError &&
           (ERRORS[error.code].retry || /^KVD_(LEASE_NOT_FOUND|SESSION_EXPIRED|FENCED)$/.test(error.code));
-        if (!mayPass) this.end(error as KvdError);
-        await sleep(PAUSE_MS, undefined, { signal }).catch(() => undefined);
+        if (!isTransient) this.end(error as KvdError);
+        await sleep(RETRY_DELAY_MS, undefined, { signal }).catch(() => undefined);
       }
     }
     return 0;

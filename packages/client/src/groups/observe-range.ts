@@ -5,11 +5,11 @@ import { isTimeout, onAbort } from '../dispatch/abort.js';
 import type { Entry } from '../entry.js';
 import { Mirror } from '../mirror/mirror.js';
 import type { OperationOptions } from '../options.js';
-import type { Parts } from '../ownership/ownership.js';
+import type { ClientContext } from '../ownership/ownership.js';
 import { WatchReader } from '../watch/watch-reader.js';
 
 export function observeRange<T>(
-  parts: Parts,
+  context: ClientContext,
   prefix: string,
   toView: (entries: readonly Entry[]) => T,
   options: OperationOptions,
@@ -32,12 +32,12 @@ export function observeRange<T>(
     end ??= {
       error: error instanceof KvdError && error.code === 'KVD_CLOSED' ? null : (error as Error | null),
     };
-    stayOn();
+    removeAbortListener();
     mirror?.close();
     reader.serve();
   };
   const reader: WatchReader<T> = new WatchReader({ take, over: () => end, left: () => finish(null) });
-  const stayOn =
+  const removeAbortListener =
     signal === undefined || signal.aborted
       ? (): void => undefined
       : onAbort(signal, () => {
@@ -51,7 +51,7 @@ export function observeRange<T>(
   };
   const open = async (): Promise<Mirror> => {
     checkOptions(options);
-    return Mirror.open(parts, { ...options, prefix }, { onStep });
+    return Mirror.open(context, { ...options, prefix }, { onStep });
   };
   void open().then((opened) => {
     mirror = opened;

@@ -9,14 +9,14 @@ const REFRESH_MS = 1_000;
 export class ClusterVersion {
   /** 0: the version has not been queried yet, or is below 7, the first that supports the query. */
   known = 0;
-  private askedMs = Number.NEGATIVE_INFINITY;
+  private lastRequestMs = Number.NEGATIVE_INFINITY;
 
   constructor(private readonly caller: Caller) {}
 
   /** Queries the leader, unless the cluster already has the highest version that this client supports. */
   async refresh(options: OperationOptions): Promise<void> {
     if (this.known >= LEVEL) return;
-    this.askedMs = performance.now();
+    this.lastRequestMs = performance.now();
     try {
       const version = await this.caller
         .submit(
@@ -36,6 +36,7 @@ export class ClusterVersion {
 
   /** Like refresh(), but rate-limited. Never rejects, because the cached version remains a valid lower bound. */
   async refreshIfStale(options: OperationOptions): Promise<void> {
-    if (performance.now() - this.askedMs >= REFRESH_MS) await this.refresh(options).catch(() => undefined);
+    if (performance.now() - this.lastRequestMs >= REFRESH_MS)
+      await this.refresh(options).catch(() => undefined);
   }
 }

@@ -2,7 +2,7 @@
  * Runs the isolated jobs of this process one at a time. The cluster dispatches such a job to an idle worker, but it
  * cannot know that workers of several queues share a process and would crash together.
  */
-import { pause } from './persist.js';
+import { pause } from './retry.js';
 
 /** The wait is bounded, because one isolated job may be waiting for the result of another. */
 const WAIT_MS_MAX = 60_000;

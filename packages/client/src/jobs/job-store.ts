@@ -6,7 +6,7 @@
  * the progress.
  */
 import {
-  ifWhole,
+  ifNonNegativeInteger,
   JOB_STEPS_MAX,
   joinJsonMembers,
   jsonMembers,
@@ -20,7 +20,7 @@ import {
 import { op } from '../txn.js';
 import { membersIn } from './job-view.js';
 import type { Operations } from './operations.js';
-import { persist, PRESENT } from './persist.js';
+import { retryTransient, LINEARIZABLE } from './retry.js';
 
 /** The job's stored progress and steps, as a replica delivers them with the job. */
 interface Notes {
@@ -76,14 +76,15 @@ export class JobStore {
   /** The steps that earlier attempts have stored. */
   loadSteps(): Promise<StepResults> {
     this.earlierSteps ??= this.notes.stepsOmitted
-      ? persist(() => this.scanSteps(), this.context.shift.signal)
+      ? retryTransient(() => this.scanSteps(), this.context.shift.signal)
       : Promise.resolve(this.notes.steps);
     return this.earlierSteps;
   }
 
   /** The steps in `notes/ID`. */
   async loadInlineSteps(): Promise<StepResults> {
-    const read = this.inlineSteps ?? (await persist(() => this.readInlineSteps(), this.context.shift.signal));
+    const read =
+      this.inlineSteps ?? (await retryTransient(() => this.readInlineSteps(), this.context.shift.signal));
     // A write may have completed in the meantime.
     this.inlineSteps ??= read;
     return this.inlineSteps;
@@ -157,14 +158,14 @@ export class JobStore {
     // Without step keys, the replica has delivered `notes/ID` as it is.
     if (this.notes.storedSteps === 0) return this.notes.steps;
     const { kv, keys } = this.context;
-    const entry = await kv.get(keys.of('notes', this.id), PRESENT);
+    const entry = await kv.get(keys.of('notes', this.id), LINEARIZABLE);
     return entry === undefined ? new Map() : parseNotes(entry.value).steps;
   }
 
   private async scanSteps(): Promise<StepResults> {
     const { kv, keys } = this.context;
     const steps = new Map(await this.readInlineSteps());
-    for await (const entry of kv.scan({ ...PRESENT, prefix: keys.steps(this.id) })) {
+    for await (const entry of kv.scan({ ...LINEARIZABLE, prefix: keys.steps(this.id) })) {
       const step = membersIn(entry);
       const name = parseRecordJson(step.get('name') ?? '');
       if (typeof name === 'string') steps.set(name, step.get('result') ?? 'null');
@@ -183,7 +184,7 @@ function parseNotes(value: Uint8Array): Notes {
   return {
     progress: members.get('progress'),
     steps: jsonMembers(members.get('steps') ?? ''),
-    storedSteps: Number(ifWhole(members.get('storedSteps')) ?? 0),
+    storedSteps: Number(ifNonNegativeInteger(members.get('storedSteps')) ?? 0),
     stepsOmitted: members.get('stepsOmitted') === 'true',
   };
 }

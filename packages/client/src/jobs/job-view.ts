@@ -2,7 +2,7 @@
 import { isUtf8 } from 'node:buffer';
 import {
   dataIn,
-  ifWhole,
+  ifNonNegativeInteger,
   JOB_ID_BYTES_MAX,
   jsonMembers,
   jobJson,
@@ -80,8 +80,8 @@ export function membersIn(entry: Entry | undefined): ReadonlyMap<string, string>
 }
 
 /** Returns a field that is a non-negative integer. Any other value counts as 0. */
-export function wholeIn(members: ReadonlyMap<string, string>, name: string): number {
-  return Number(ifWhole(members.get(name)) ?? 0);
+export function integerIn(members: ReadonlyMap<string, string>, name: string): number {
+  return Number(ifNonNegativeInteger(members.get(name)) ?? 0);
 }
 
 /**

@@ -13,7 +13,7 @@ import {
   type JobRecord,
   JsonText,
   KvdError,
-  type Leaving,
+  type JobTransition,
   type QueueKeys,
   STRICT_QUEUES_LEVEL,
   type TxnOperation,
@@ -26,19 +26,19 @@ import { op, type OperationDone, type TxnResult } from '../txn.js';
 import type { ClusterVersion } from './cluster-version.js';
 import { JobStore } from './job-store.js';
 import type { Jsonified, StepResult } from './jsonified.js';
-import { type GivenJob, movesOf } from './old-clusters.js';
+import { type AssignedJob, movesOf } from './old-clusters.js';
 import { commit, type Operations } from './operations.js';
-import { persist, settle } from './persist.js';
-import type { Shift } from './shift.js';
+import { retryTransient, commitResolvingOutcome } from './retry.js';
+import type { WorkerSession } from './worker-session.js';
 import { Steps } from './steps.js';
-import type { Together } from './together.js';
+import type { TransactionBatcher } from './transaction-batcher.js';
 import { warn } from './warn.js';
 
 /** What a job needs from its worker. */
-export interface Employer {
+export interface WorkerContext {
   readonly kv: Operations;
   readonly keys: QueueKeys;
-  readonly shift: Shift;
+  readonly shift: WorkerSession;
   /** True if the cluster is too old to dispatch jobs, so that clients claim jobs themselves. */
   readonly isOld: boolean;
   /** A lower bound of the cluster version, or 0 if it is below 7. It may increase while a job runs. */
@@ -46,7 +46,7 @@ export interface Employer {
   readonly version: ClusterVersion;
   /** How long finished jobs of the queue are retained, unless a job has its own setting. */
   readonly keepMs: number;
-  readonly ends: Together;
+  readonly ends: TransactionBatcher;
 }
 
 export interface ReleaseOptions {
@@ -77,8 +77,8 @@ export class Job<Data = unknown> {
 
   /** @internal */
   constructor(
-    private readonly employer: Employer,
-    private readonly given: GivenJob,
+    private readonly context: WorkerContext,
+    private readonly given: AssignedJob,
     private readonly record: JobRecord,
     /** The name under which the worker runs the handler (awaiters.ts). */
     private readonly taskName: string,
@@ -86,8 +86,8 @@ export class Job<Data = unknown> {
     this.id = given.id;
     this.data = record.data as Jsonified<Data>;
     this.attempt = given.attempt;
-    this.store = new JobStore(employer, given.id, given.notes, (operations) =>
-      persist(() => this.change(operations), employer.shift.signal),
+    this.store = new JobStore(context, given.id, given.notes, (operations) =>
+      retryTransient(() => this.change(operations), context.shift.signal),
     );
   }
 
@@ -208,22 +208,22 @@ export class Job<Data = unknown> {
    * @internal Completes the job after its handler has returned, retrying until that is confirmed. If the result cannot
    *   be stored, the callback receives the reason.
    */
-  async end(returned: unknown, onUnkept: (why: unknown) => void): Promise<void> {
+  async end(returned: unknown, onResultDropped: (why: unknown) => void): Promise<void> {
     if (await this.hasLeft()) return;
     let value: JsonText | undefined;
     try {
       if (returned !== undefined) value = asResult(returned);
     } catch (error) {
-      onUnkept(error);
+      onResultDropped(error);
     }
-    const { signal } = this.employer.shift;
+    const { signal } = this.context.shift;
     try {
-      await persist(() => this.leave({ to: 'done', value }), signal);
+      await retryTransient(() => this.leave({ to: 'done', value }), signal);
     } catch (error) {
       if (value === undefined || !isQuotaError(error)) throw error;
       // The handler has done its work, and would repeat it in another attempt.
-      await persist(() => this.leave({ to: 'done' }), signal);
-      onUnkept(error);
+      await retryTransient(() => this.leave({ to: 'done' }), signal);
+      onResultDropped(error);
     }
   }
 
@@ -232,7 +232,7 @@ export class Job<Data = unknown> {
     if (await this.hasLeft()) return false;
     const record = this.fatal === undefined ? this.record : { ...this.record, attempts: 0 };
     const leaving = afterFailure(record, countedAttempt(this.given), errorReport(this.fatal ?? error));
-    await failWithinQuota(leaving, (how) => persist(() => this.leave(how), this.employer.shift.signal));
+    await failWithinQuota(leaving, (how) => retryTransient(() => this.leave(how), this.context.shift.signal));
     return leaving.to === 'failed';
   }
 
@@ -273,7 +273,7 @@ export class Job<Data = unknown> {
 
   /** Ends this worker's hold on the job, and applies `operations` in the same transaction. */
   private leave(
-    leaving: Leaving,
+    leaving: JobTransition,
     operations: readonly TxnOperation[] = [],
   ): Promise<readonly OperationDone[]> {
     this.isLeaving = true;
@@ -285,14 +285,14 @@ export class Job<Data = unknown> {
   }
 
   private async commit(
-    leaving: Leaving,
+    leaving: JobTransition,
     operations: readonly TxnOperation[],
   ): Promise<readonly OperationDone[]> {
-    const { keys, isOld, ends } = this.employer;
+    const { keys, isOld, ends } = this.context;
     if (leaving.to === 'waiting' && leaving.delayMs) await this.requireDelayedRelease();
     // Progress and steps that the handler did not await are stored first.
     if (this.store.pendingWrites > 0) await this.store.flush();
-    const { keepMs = this.employer.keepMs } = this.record;
+    const { keepMs = this.context.keepMs } = this.record;
     const { to, ...how } = leaving;
     const move = op.moveJob(keys.queue, this.id, to, { ...how, claim: this.given.claim, keepMs });
     if (!isOld && operations.length === 0) {
@@ -308,8 +308,8 @@ export class Job<Data = unknown> {
   }
 
   private async requireDelayedRelease(): Promise<void> {
-    const { version, shift } = this.employer;
-    await persist(() => version.refresh({ signal: shift.signal }), shift.signal);
+    const { version, shift } = this.context;
+    await retryTransient(() => version.refresh({ signal: shift.signal }), shift.signal);
     if (version.known >= STRICT_QUEUES_LEVEL) return;
     const message = `release({ delayMs }) needs cluster version ${STRICT_QUEUES_LEVEL}: upgrade all replicas. Nothing was done`;
     throw new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done');
@@ -317,9 +317,9 @@ export class Job<Data = unknown> {
 
   /** Applies the operations if this worker still holds the job. */
   private async change(operations: readonly TxnOperation[]): Promise<TxnResult> {
-    const { kv, keys, shift } = this.employer;
+    const { kv, keys, shift } = this.context;
     const change = keys.whileHeld(this.id, this.given.claim, ...operations);
-    const done = await settle(
+    const done = await commitResolvingOutcome(
       kv,
       () => commit(kv, change),
       () => shift.signal,

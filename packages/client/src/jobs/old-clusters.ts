@@ -9,7 +9,7 @@ import {
   dataIn,
   type JobRecord,
   journalDigits,
-  type Leaving,
+  type JobTransition,
   type QueueKeys,
   type StoredJob,
   type TxnOperation,
@@ -18,49 +18,59 @@ import type { Entry } from '../entry.js';
 import { compare, op } from '../txn.js';
 import { recordIn } from './job-view.js';
 import { commit, type Operations } from './operations.js';
-import { PRESENT, settle } from './persist.js';
-import type { Shift } from './shift.js';
+import { LINEARIZABLE, commitResolvingOutcome } from './retry.js';
+import type { WorkerSession } from './worker-session.js';
 
 /** A job as it is delivered to a worker. */
-export type GivenJob = Pick<StoredJob, 'id' | 'attempt' | 'claim' | 'record' | 'notes'>;
+export type AssignedJob = Pick<StoredJob, 'id' | 'attempt' | 'claim' | 'record' | 'notes'>;
 
 /** Claims up to the given number of jobs that are ready to start, in order. */
-export async function takeJobs(
+export async function claimJobs(
   kv: Operations,
   keys: QueueKeys,
-  shift: Shift,
-  room: number,
-): Promise<readonly GivenJob[]> {
+  session: WorkerSession,
+  limit: number,
+): Promise<readonly AssignedJob[]> {
   const due = { from: keys.of('later'), to: keys.of('later', journalDigits(Date.now())) };
-  const taken: GivenJob[] = [];
+  const taken: AssignedJob[] = [];
   for (const range of [due, { prefix: keys.of('ready') }])
-    for await (const place of kv.scan({ ...PRESENT, ...range, limit: 4 * room })) {
-      if (taken.length === room) return taken;
-      const job = await take(kv, keys, shift, place);
+    for await (const place of kv.scan({ ...LINEARIZABLE, ...range, limit: 4 * limit })) {
+      if (taken.length === limit) return taken;
+      const job = await claimJob(kv, keys, session, place);
       if (job !== null) taken.push(job);
     }
   return taken;
 }
 
 /** Returns null if another worker has claimed the job, or if it was deleted by hand. */
-async function take(kv: Operations, keys: QueueKeys, shift: Shift, place: Entry): Promise<GivenJob | null> {
+async function claimJob(
+  kv: Operations,
+  keys: QueueKeys,
+  session: WorkerSession,
+  place: Entry,
+): Promise<AssignedJob | null> {
   const id = place.text();
-  const running = JSON.stringify({ worker: shift.name, place: Number(place.key.slice(-16)) });
+  const running = JSON.stringify({ worker: session.name, place: Number(place.key.slice(-16)) });
   const change = kv
     .txn()
-    .if(compare.exists(shift.key), compare.modRevision(place.key, '=', place.modRevision))
+    .if(compare.exists(session.key), compare.modRevision(place.key, '=', place.modRevision))
     .then(op.delete(place.key), op.put(keys.of('running', id), running));
-  const { succeeded, revision: claim } = await settle(
+  const { succeeded, revision: claim } = await commitResolvingOutcome(
     kv,
     () => change.commit(),
-    () => shift.signal,
+    () => session.signal,
   );
-  return succeeded ? stored(kv, keys, id, claim) : null;
+  return succeeded ? loadJob(kv, keys, id, claim) : null;
 }
 
-async function stored(kv: Operations, keys: QueueKeys, id: string, claim: number): Promise<GivenJob | null> {
+async function loadJob(
+  kv: Operations,
+  keys: QueueKeys,
+  id: string,
+  claim: number,
+): Promise<AssignedJob | null> {
   const [job, tries, notes] = await Promise.all(
-    (['job', 'tries', 'notes'] as const).map((kind) => kv.get(keys.of(kind, id), PRESENT)),
+    (['job', 'tries', 'notes'] as const).map((kind) => kv.get(keys.of(kind, id), LINEARIZABLE)),
   );
   if (job === undefined) {
     await kv.delete(keys.of('running', id));
@@ -71,17 +81,17 @@ async function stored(kv: Operations, keys: QueueKeys, id: string, claim: number
 }
 
 /** Requeues stalled jobs: those whose worker has gone away without finishing them. */
-export async function takeBackJobs(kv: Operations, keys: QueueKeys): Promise<void> {
-  const there = new Set<string>();
+export async function requeueStalledJobs(kv: Operations, keys: QueueKeys): Promise<void> {
+  const liveWorkers = new Set<string>();
   // A key without a lease was restored by hand. Its worker is gone.
-  for await (const { key, lease } of kv.scan({ ...PRESENT, prefix: keys.of('worker'), keysOnly: true }))
-    if (lease !== 0) there.add(key);
-  for await (const entry of kv.scan({ ...PRESENT, prefix: keys.of('running') })) {
+  for await (const { key, lease } of kv.scan({ ...LINEARIZABLE, prefix: keys.of('worker'), keysOnly: true }))
+    if (lease !== 0) liveWorkers.add(key);
+  for await (const entry of kv.scan({ ...LINEARIZABLE, prefix: keys.of('running') })) {
     // A value that was written by hand must not crash the workers.
     const name = /"worker":"([^"]*)"/.exec(entry.text())?.[1];
     const worker = keys.of('worker', name);
-    if (name === undefined || there.has(worker)) continue;
-    const job = await stored(kv, keys, entry.key.slice(keys.of('running').length), entry.modRevision);
+    if (name === undefined || liveWorkers.has(worker)) continue;
+    const job = await loadJob(kv, keys, entry.key.slice(keys.of('running').length), entry.modRevision);
     if (job === null) continue;
     const back = keys.whileHeld(job.id, job.claim, ...movesOf(keys, job, { to: 'delayed' }));
     await commit(kv, { ...back, compares: [...back.compares, compare.lease(worker, '=', 0)] });
@@ -93,8 +103,8 @@ export async function takeBackJobs(kv: Operations, keys: QueueKeys): Promise<voi
  */
 export function movesOf(
   keys: QueueKeys,
-  job: GivenJob,
-  { to, value, delayMs }: Leaving,
+  job: AssignedJob,
+  { to, value, delayMs }: JobTransition,
 ): readonly TxnOperation[] {
   const { id } = job;
   const left = op.delete(keys.of('running', id));
@@ -115,7 +125,7 @@ export function movesOf(
 
 export function addAgain(
   keys: QueueKeys,
-  { id, record }: Pick<GivenJob, 'id' | 'record'>,
+  { id, record }: Pick<AssignedJob, 'id' | 'record'>,
   delayMs = 0,
 ): readonly TxnOperation[] {
   const key = keys.of('job', id);

@@ -31,15 +31,15 @@ export function commit(
     .commit(options);
 }
 
-type Asked = Pick<JobsRequest, 'of'> & Partial<Pick<JobsRequest, 'name' | 'after' | 'limit'>>;
+type JobsQuery = Pick<JobsRequest, 'of'> & Partial<Pick<JobsRequest, 'name' | 'after' | 'limit'>>;
 
 /**
  * Queries the jobs of a queue.
  * @throws KvdError KVD_LEVEL_TOO_LOW: the cluster is too old to dispatch jobs
  */
-export type AskJobs = (asked: Asked, options?: ReadOptions) => Promise<JobsPage>;
+export type QueryJobs = (query: JobsQuery, options?: ReadOptions) => Promise<JobsPage>;
 
-export function askJobs(caller: Caller, queue: string): AskJobs {
+export function jobQueryFor(caller: Caller, queue: string): QueryJobs {
   return ({ of, name = '', after = 0, limit = 0 }, options) =>
     caller
       .submit(

@@ -5,7 +5,7 @@ import {
   dataIn,
   type EnqueueDone,
   type EnqueueOptions,
-  JOB_ROOM_MAX,
+  WORKER_CONCURRENCY_MAX,
   type JobsPage,
   type JobState,
   journalDigits,
@@ -21,7 +21,7 @@ import {
   type TxnParts,
   whyCancelled,
 } from '@kvd/protocol';
-import type { Belongings } from '../belongings.js';
+import type { HeldResources } from '../held-resources.js';
 import { bad, checkObject, checkSignal } from '../checks.js';
 import { onAbort } from '../dispatch/abort.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
@@ -34,15 +34,15 @@ import {
   recordIn,
   type Schedule,
   viewOf,
-  wholeIn,
+  integerIn,
   withJson,
 } from './job-view.js';
 import type { Jsonified } from './jsonified.js';
 import { addAgain } from './old-clusters.js';
-import { type AskJobs, commit, type Operations } from './operations.js';
-import { pause, PRESENT } from './persist.js';
+import { type QueryJobs, commit, type Operations } from './operations.js';
+import { pause, LINEARIZABLE } from './retry.js';
 import { resultOf, type ResultOptions } from './result.js';
-import { Together } from './together.js';
+import { TransactionBatcher } from './transaction-batcher.js';
 import { type Handler, Worker, type WorkOptions } from './worker.js';
 
 export interface QueueOptions {
@@ -74,12 +74,12 @@ export interface QueueStatus {
 
 const TTL_MS = 10_000;
 /** After a lost response, add() keeps querying for this long whether the job was added. */
-const SETTLE_MS = 10_000;
+const OUTCOME_TIMEOUT_MS = 10_000;
 /** How long schedule() waits for the leader to compute the next run, and how often it polls. */
-const PLAN_MS = 10_000;
-const PLAN_LOOK_MS = 25;
+const NEXT_RUN_TIMEOUT_MS = 10_000;
+const NEXT_RUN_POLL_MS = 25;
 /** How many jobs retryAll() requeues concurrently. */
-const RETRIES_AT_ONCE = 512;
+const RETRY_BATCH_SIZE = 512;
 const ADD_OPTIONS = [
   'id',
   'delayMs',
@@ -95,13 +95,13 @@ const MUTATION_OPTIONS: readonly string[] = ['timeoutMs', 'signal', 'principal',
 export class Queue<Data = unknown> {
   private readonly keys: QueueKeys;
   private readonly keepMs: number;
-  private readonly adds: Together;
+  private readonly adds: TransactionBatcher;
 
   /** @internal */
   constructor(
     private readonly kv: Operations,
-    private readonly ask: AskJobs,
-    private readonly belongings: Belongings,
+    private readonly ask: QueryJobs,
+    private readonly belongings: HeldResources,
     private readonly version: ClusterVersion,
     readonly name: string,
     options: QueueOptions,
@@ -111,7 +111,7 @@ export class Queue<Data = unknown> {
     if (unknown !== undefined) throw bad(`a queue has no option '${unknown}'; there is keepMs`);
     this.keys = new QueueKeys(name);
     this.keepMs = keepMs;
-    this.adds = new Together(kv, () => AbortSignal.timeout(SETTLE_MS));
+    this.adds = new TransactionBatcher(kv, () => AbortSignal.timeout(OUTCOME_TIMEOUT_MS));
   }
 
   /**
@@ -163,13 +163,13 @@ export class Queue<Data = unknown> {
     if (typeof handler !== 'function') throw bad('work: a function is expected');
     if (onFailed !== undefined && typeof onFailed !== 'function')
       throw bad('onFailed: a function is expected');
-    if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > JOB_ROOM_MAX)
-      throw bad(`concurrency: ${concurrency} is not a whole number from 1 to ${JOB_ROOM_MAX}`);
+    if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > WORKER_CONCURRENCY_MAX)
+      throw bad(`concurrency: ${concurrency} is not a whole number from 1 to ${WORKER_CONCURRENCY_MAX}`);
     if (!Number.isInteger(ttlMs) || ttlMs < LEASE_TTL_MS_MIN || ttlMs > LEASE_TTL_MS_MAX)
       throw bad(`ttlMs: ${ttlMs} is not a whole number from ${LEASE_TTL_MS_MIN} to ${LEASE_TTL_MS_MAX}`);
     const { kv, ask, keys, belongings, keepMs, version } = this;
-    const place = { kv, ask, keys, belongings, keepMs, version };
-    const worker = new Worker<Data>(place, handler, { concurrency, ttlMs, ...(onFailed && { onFailed }) });
+    const context = { kv, ask, keys, belongings, keepMs, version };
+    const worker = new Worker<Data>(context, handler, { concurrency, ttlMs, ...(onFailed && { onFailed }) });
     if (signal?.aborted) void worker.close();
     else if (signal !== undefined) onAbort(signal, () => void worker.close());
     return worker;
@@ -238,8 +238,8 @@ export class Queue<Data = unknown> {
       ['paused', 'limit'].map((key) => this.kv.get(this.keys.prefix + key, options)),
     );
     const members = membersIn(limit);
-    const jobs = wholeIn(members, 'jobs');
-    const perMs = wholeIn(members, 'perMs');
+    const jobs = integerIn(members, 'jobs');
+    const perMs = integerIn(members, 'perMs');
     // The cluster ignores a limit that is not valid.
     return { paused: paused !== undefined, limit: jobs > 0 && perMs > 0 ? { jobs, perMs } : null };
   }
@@ -261,13 +261,17 @@ export class Queue<Data = unknown> {
   ): Promise<void> {
     const { kv, keys, keepMs } = this;
     const declare = keys.schedule(id, timetable, data, { keepMs, ...options }, Date.now());
-    const stored = (await kv.get(keys.of('schedule', id), PRESENT))?.text();
+    const stored = (await kv.get(keys.of('schedule', id), LINEARIZABLE))?.text();
     checkUnambiguousZone(timetable, stored);
     const reopen = keys.reopenSchedule(id, stored);
     if (reopen !== null) await this.change(reopen);
     await this.change(declare);
-    for (const late = AbortSignal.timeout(PLAN_MS); !late.aborted; await pause(PLAN_LOOK_MS, late)) {
-      const entry = await kv.get(keys.of('schedule', id), PRESENT);
+    for (
+      const late = AbortSignal.timeout(NEXT_RUN_TIMEOUT_MS);
+      !late.aborted;
+      await pause(NEXT_RUN_POLL_MS, late)
+    ) {
+      const entry = await kv.get(keys.of('schedule', id), LINEARIZABLE);
       const nextMs = entry ? recordIn<Partial<Schedule>>(entry).nextMs : 0;
       if (nextMs === null)
         throw bad(
@@ -332,9 +336,9 @@ export class Queue<Data = unknown> {
         id,
         data: data.parse() as Jsonified<Data>,
         text: () => data.text,
-        attempts: wholeIn(membersIn(stored), 'attempts'),
+        attempts: integerIn(membersIn(stored), 'attempts'),
         error: JSON.parse(failure.get('error') ?? '"its record was edited by hand"') as string,
-        failedMs: wholeIn(failure, 'failedMs'),
+        failedMs: integerIn(failure, 'failedMs'),
       };
     }
   }
@@ -344,7 +348,7 @@ export class Queue<Data = unknown> {
    * @throws KvdError KVD_NOT_FOUND: no failed job has this id
    */
   async retry(id: string, options: MutationOptions = {}): Promise<void> {
-    if (!(await this.beginAgain(id, options))) throw this.noFailed(id);
+    if (!(await this.retryFailed(id, options))) throw this.noFailed(id);
   }
 
   /** Like retry(), for all jobs that have failed so far. Resolves with their number. */
@@ -352,20 +356,20 @@ export class Queue<Data = unknown> {
     checkOptions(options);
     const prefix = this.keys.of('failed');
     const ids: string[] = [];
-    for await (const entry of this.kv.scan({ ...PRESENT, prefix, keysOnly: true })) {
+    for await (const entry of this.kv.scan({ ...LINEARIZABLE, prefix, keysOnly: true })) {
       const id = idIn(entry, prefix);
       if (id !== null) ids.push(id);
     }
     let count = 0;
     while (ids.length > 0) {
-      const some = ids.splice(0, RETRIES_AT_ONCE).map((id) => this.beginAgain(id, options));
+      const some = ids.splice(0, RETRY_BATCH_SIZE).map((id) => this.retryFailed(id, options));
       count += (await Promise.all(some)).filter(Boolean).length;
     }
     return count;
   }
 
   /** Returns false if no failed job has this id. */
-  private async beginAgain(id: string, options: MutationOptions): Promise<boolean> {
+  private async retryFailed(id: string, options: MutationOptions): Promise<boolean> {
     const { kv, keys } = this;
     const retry = keys.retry(id);
     try {
@@ -400,7 +404,7 @@ export class Queue<Data = unknown> {
    * @throws KvdError KVD_LEVEL_TOO_LOW: older replicas would ignore the change
    */
   private async change(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
-    await this.ask({ of: 'waiting', limit: 1 }, { ...options, ...PRESENT });
+    await this.ask({ of: 'waiting', limit: 1 }, { ...options, ...LINEARIZABLE });
     return (await commit(this.kv, parts, options)).succeeded;
   }
 }

@@ -2,8 +2,8 @@
 import { CANCELLED, type JobsPage, jsonMembers, KvdError, type QueueKeys } from '@kvd/protocol';
 import { checkTimeout } from '../checks.js';
 import { viewOf } from './job-view.js';
-import type { AskJobs, Operations } from './operations.js';
-import { PRESENT } from './persist.js';
+import type { QueryJobs, Operations } from './operations.js';
+import { LINEARIZABLE } from './retry.js';
 
 export interface ResultOptions {
   /** How long to wait, in ms. Default: no limit. */
@@ -11,12 +11,12 @@ export interface ResultOptions {
   readonly signal?: AbortSignal;
 }
 
-const ASK_MS = 30_000;
+const LONG_POLL_MS = 30_000;
 const NOT_YET: Pick<JobsPage, 'jobs' | 'next'> = { jobs: [], next: '' };
 
 export async function resultOf(
   kv: Operations,
-  ask: AskJobs,
+  ask: QueryJobs,
   keys: QueueKeys,
   id: string,
   { timeoutMs, signal }: ResultOptions,
@@ -25,9 +25,9 @@ export async function resultOf(
     performance.now() + (timeoutMs === undefined ? Infinity : checkTimeout('timeoutMs', timeoutMs));
   const late = new KvdError('KVD_TIMEOUT', `job '${id}' has not ended after ${timeoutMs} ms`, 'not-done');
   for (;;) {
-    const leftMs = Math.min(ASK_MS, untilMs - performance.now());
+    const leftMs = Math.min(LONG_POLL_MS, untilMs - performance.now());
     if (leftMs <= 0) throw late;
-    const how = { ...PRESENT, timeoutMs: leftMs, ...(signal && { signal }) };
+    const how = { ...LINEARIZABLE, timeoutMs: leftMs, ...(signal && { signal }) };
     const { jobs, next } = await ask({ of: 'one', name: id, after: 1 }, how).catch((error: unknown) => {
       if (error instanceof KvdError && error.code === 'KVD_TIMEOUT') return NOT_YET;
       throw error;
@@ -41,7 +41,7 @@ export async function resultOf(
     if (job !== undefined) return job.result;
     // The job has not ended yet.
     if (next !== null) continue;
-    return endOf(kv, keys, id);
+    return outcomeFromHistory(kv, keys, id);
   }
 }
 
@@ -49,11 +49,11 @@ export async function resultOf(
  * Handles a job that was deleted with no result to retain. The history shows why: if it was deleted while it was
  * running, it completed.
  */
-async function endOf(kv: Operations, keys: QueueKeys, id: string): Promise<undefined> {
+async function outcomeFromHistory(kv: Operations, keys: QueueKeys, id: string): Promise<undefined> {
   const [gone, left] = await Promise.all(
     (['job', 'running'] as const).map(async (kind) => {
       let last: { readonly revision: number; readonly reason: string } | undefined;
-      for await (const change of kv.history({ ...PRESENT, key: keys.of(kind, id) }))
+      for await (const change of kv.history({ ...LINEARIZABLE, key: keys.of(kind, id) }))
         if (change.events.some(({ type }) => type === 'delete')) last = change;
       return last;
     }),

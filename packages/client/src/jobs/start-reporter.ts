@@ -8,7 +8,7 @@
 import { journalDigits, KvdError, type QueueKeys, type TxnOperation } from '@kvd/protocol';
 import { compare, op } from '../txn.js';
 import type { Operations } from './operations.js';
-import { persist } from './persist.js';
+import { retryTransient } from './retry.js';
 
 interface Report {
   claim: number;
@@ -64,7 +64,7 @@ export class StartReporter {
       .if(compare.exists(workerKey), ...(this.hasKey ? [isHigher] : []))
       .then(this.put(report.claim))
       .else(op.get(workerKey));
-    const { succeeded, results } = await persist(() => txn.commit({ signal }), signal);
+    const { succeeded, results } = await retryTransient(() => txn.commit({ signal }), signal);
     this.hasKey = true;
     const [worker] = results;
     if (!succeeded && worker?.type === 'entry' && !worker.entry)

@@ -20,7 +20,7 @@ import {
   WORKER_GONE,
 } from '@kvd/protocol';
 import { awaitingTaskName, newTaskName, runNamedTask } from '../awaiters.js';
-import type { Belongings } from '../belongings.js';
+import type { HeldResources } from '../held-resources.js';
 import { bad } from '../checks.js';
 import { onAbort } from '../dispatch/abort.js';
 import type { CloseOptions } from '../options.js';
@@ -28,12 +28,12 @@ import { settlesWithin } from '../timeouts.js';
 import type { ClusterVersion } from './cluster-version.js';
 import { runIsolated } from './isolation.js';
 import { recordIn } from './job-view.js';
-import { type Employer, Job } from './job.js';
-import { type GivenJob, takeBackJobs, takeJobs } from './old-clusters.js';
-import type { AskJobs, Operations } from './operations.js';
-import { mayPass, pause, persist, PRESENT } from './persist.js';
-import { Shift } from './shift.js';
-import { Together } from './together.js';
+import { type WorkerContext, Job } from './job.js';
+import { type AssignedJob, requeueStalledJobs, claimJobs } from './old-clusters.js';
+import type { QueryJobs, Operations } from './operations.js';
+import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
+import { WorkerSession } from './worker-session.js';
+import { TransactionBatcher } from './transaction-batcher.js';
 import { warn } from './warn.js';
 
 export type Handler<Data> = (job: Job<Data>) => unknown;
@@ -62,11 +62,11 @@ interface Task<Data> {
   isClosing?: boolean;
 }
 
-export interface Workplace {
+export interface QueueContext {
   readonly kv: Operations;
-  readonly ask: AskJobs;
+  readonly ask: QueryJobs;
   readonly keys: QueueKeys;
-  readonly belongings: Belongings;
+  readonly belongings: HeldResources;
   readonly keepMs: number;
   readonly version: ClusterVersion;
 }
@@ -75,15 +75,15 @@ const RETRY_MS = 250;
 /** A worker whose token has no quota left for the worker's own keys retries after this delay. */
 const QUOTA_RETRY_MS = 1_000;
 /** The polling interval for a cluster that does not dispatch jobs. */
-const LOOK_MS = 100;
-const LOOKS_PER_UPGRADE = 50;
+const POLL_INTERVAL_MS = 100;
+const POLLS_PER_VERSION_CHECK = 50;
 /** The timeout of one long poll for jobs. */
-const ASK_MS = 30_000;
+const LONG_POLL_MS = 30_000;
 /** Once no job runs, close() waits for the cluster for the rest of its timeout, within these bounds. */
 const LEAVE_MS_MIN = 1_000;
 const LEAVE_MS_MAX = 5_000;
 /** After these errors, the worker starts a new session with a new lease and continues. */
-const BEGINS_ANEW: ReadonlySet<string> = new Set([
+const SESSION_RESTART_CODES: ReadonlySet<string> = new Set([
   'KVD_LOCK_LOST',
   'KVD_LEASE_NOT_FOUND',
   'KVD_SESSION_EXPIRED',
@@ -112,7 +112,7 @@ export class Worker<Data = unknown> {
   private handlers = 0;
   /** Jobs that wait for a handler to return. */
   private readonly turns: (() => void)[] = [];
-  private readonly givenUp = new KvdError('KVD_CLOSED', 'the worker is closed', 'unknown');
+  private readonly closedError = new KvdError('KVD_CLOSED', 'the worker is closed', 'unknown');
   /** The jobs that were running when the last lease expired, and why it did. */
   private expired: { readonly ids: ReadonlySet<string>; readonly reason: KvdError } | undefined;
   private hasWarnedOfResult = false;
@@ -121,14 +121,14 @@ export class Worker<Data = unknown> {
 
   /** @internal */
   constructor(
-    private readonly place: Workplace,
+    private readonly place: QueueContext,
     private readonly handler: Handler<Data>,
     private readonly options: Required<Pick<WorkOptions, 'concurrency' | 'ttlMs'>> &
       Pick<WorkOptions<Data>, 'onFailed'>,
   ) {
     this.signal = this.failure.signal;
-    const keep = place.belongings.add(() => this.shutDown(performance.now(), undefined));
-    this.ended = this.run().finally(keep);
+    const unregister = place.belongings.add(() => this.shutDown(performance.now(), undefined));
+    this.ended = this.run().finally(unregister);
   }
 
   /**
@@ -157,10 +157,10 @@ export class Worker<Data = unknown> {
     const others = [...this.tasks.values()].filter((task) => caller === undefined || !task.isClosing);
     const othersDone = Promise.all(others.map(({ done }) => done));
     if (!(await settlesWithin(othersDone, untilMs - performance.now())))
-      for (const task of this.tasks.values()) if (task !== caller) task.job?.stop(this.givenUp);
+      for (const task of this.tasks.values()) if (task !== caller) task.job?.stop(this.closedError);
     const leaveMs = Math.min(Math.max(untilMs - performance.now(), LEAVE_MS_MIN), LEAVE_MS_MAX);
     if (caller === undefined) {
-      if (!(await settlesWithin(this.ended, leaveMs))) this.abandoned.abort(this.givenUp);
+      if (!(await settlesWithin(this.ended, leaveMs))) this.abandoned.abort(this.closedError);
       return;
     }
     await settlesWithin(othersDone, leaveMs);
@@ -181,25 +181,25 @@ export class Worker<Data = unknown> {
         const { concurrency, ttlMs } = this.options;
         const room = isOld ? null : concurrency;
         const reportsStarts = !isOld && version.known >= STRICT_QUEUES_LEVEL;
-        const shift = await Shift.begin(kv, keys, { ttlMs, room, reportsStarts }, abandoned);
-        const employer: Employer = {
+        const session = await WorkerSession.begin(kv, keys, { ttlMs, room, reportsStarts }, abandoned);
+        const context: WorkerContext = {
           ...this.place,
-          shift,
+          shift: session,
           isOld,
-          ends: new Together(kv, () => shift.signal),
+          ends: new TransactionBatcher(kv, () => session.signal),
           get clusterVersion(): number {
             return version.known;
           },
         };
-        onAbort(shift.signal, () => this.loseAll(shift.signal.reason as KvdError));
+        onAbort(session.signal, () => this.loseAll(session.signal.reason as KvdError));
         try {
-          await (isOld ? this.takeAll(employer) : this.hearAll(employer));
+          await (isOld ? this.takeAll(context) : this.receiveJobs(context));
           await Promise.race([Promise.all([...this.tasks.values()].map(({ done }) => done)), onAbandoned]);
         } catch (error) {
-          await shift.end(error);
+          await session.end(error);
           throw error;
         }
-        await shift.end();
+        await session.end();
       } catch (error) {
         // Requests aborted by close() are not failures.
         if (closed.aborted && error instanceof KvdError && error.code === 'KVD_CLOSED') return;
@@ -207,7 +207,8 @@ export class Worker<Data = unknown> {
           await this.waitForQuota(error);
           continue;
         }
-        const isOver = !mayPass(error) && !(error instanceof KvdError && BEGINS_ANEW.has(error.code));
+        const isOver =
+          !isTransientError(error) && !(error instanceof KvdError && SESSION_RESTART_CODES.has(error.code));
         if (isOver) {
           this.stopForGood(error);
           return;
@@ -249,7 +250,7 @@ export class Worker<Data = unknown> {
     await version.refresh({ signal });
     try {
       // This also shows whether the token may use the queue.
-      await ask({ of: 'waiting', limit: 1 }, { ...PRESENT, signal });
+      await ask({ of: 'waiting', limit: 1 }, { ...LINEARIZABLE, signal });
       return false;
     } catch (error) {
       if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return true;
@@ -258,31 +259,31 @@ export class Worker<Data = unknown> {
   }
 
   /** Long-polls for the jobs that the cluster dispatches and starts them, until the worker is closed. */
-  private async hearAll(employer: Employer): Promise<void> {
-    const { shift } = employer;
+  private async receiveJobs(context: WorkerContext): Promise<void> {
+    const { shift: session } = context;
     const { ask, version } = this.place;
-    const over = AbortSignal.any([this.closing.signal, shift.signal]);
-    let after = shift.since - 1;
-    const hear = async (consistency: 'stale' | 'linearizable', signal: AbortSignal): Promise<void> => {
-      const asked = { of: 'worker', name: shift.name, after } as const;
-      const { jobs, next, revision } = await persist(
-        () => ask(asked, { consistency, timeoutMs: ASK_MS, signal }),
+    const over = AbortSignal.any([this.closing.signal, session.signal]);
+    let after = session.since - 1;
+    const longPoll = async (consistency: 'stale' | 'linearizable', signal: AbortSignal): Promise<void> => {
+      const asked = { of: 'worker', name: session.name, after } as const;
+      const { jobs, next, revision } = await retryTransient(
+        () => ask(asked, { consistency, timeoutMs: LONG_POLL_MS, signal }),
         signal,
       );
       if (next === WORKER_GONE) throw new KvdError('KVD_LOCK_LOST', 'the key of the worker is gone');
       if (jobs.length > 0) await version.refreshIfStale({ signal });
       // The worker was touched, so the response lists all jobs that it still holds.
       if (next === null) this.loseOthers(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
-      for (const job of jobs) if (job.claim > after) this.begin(employer, job);
+      for (const job of jobs) if (job.claim > after) this.begin(context, job);
       after = Math.max(after, revision);
     };
     while (!over.aborted)
-      await hear('stale', over).catch((error: unknown) => {
+      await longPoll('stale', over).catch((error: unknown) => {
         if (!over.aborted) throw error;
       });
-    if (shift.signal.aborted) return;
-    await persist(() => shift.make(0), shift.signal);
-    await hear('linearizable', shift.signal);
+    if (session.signal.aborted) return;
+    await retryTransient(() => session.make(0), session.signal);
+    await longPoll('linearizable', session.signal);
   }
 
   private loseOthers(held: ReadonlySet<string>): void {
@@ -291,55 +292,56 @@ export class Worker<Data = unknown> {
   }
 
   /** Polls for jobs and claims them, until the cluster is upgraded to a version that dispatches jobs. */
-  private async takeAll(employer: Employer): Promise<void> {
-    const { kv, keys, shift } = employer;
-    const over = AbortSignal.any([this.closing.signal, shift.signal]);
+  private async takeAll(context: WorkerContext): Promise<void> {
+    const { kv, keys, shift: session } = context;
+    const over = AbortSignal.any([this.closing.signal, session.signal]);
     for (let look = 1; !over.aborted; look += 1) {
       const free = this.options.concurrency - this.tasks.size;
-      const jobs = free > 0 ? await takeJobs(kv, keys, shift, free) : [];
-      for (const job of jobs) this.begin(employer, job);
+      const jobs = free > 0 ? await claimJobs(kv, keys, session, free) : [];
+      for (const job of jobs) this.begin(context, job);
       if (jobs.length > 0) continue;
-      if (look % LOOKS_PER_UPGRADE === 0 && !(await this.isOld())) return;
-      await takeBackJobs(kv, keys);
-      await pause(LOOK_MS, over);
+      if (look % POLLS_PER_VERSION_CHECK === 0 && !(await this.isOld())) return;
+      await requeueStalledJobs(kv, keys);
+      await pause(POLL_INTERVAL_MS, over);
     }
   }
 
-  private begin(employer: Employer, given: GivenJob): void {
+  private begin(context: WorkerContext, given: AssignedJob): void {
     const name = newTaskName();
     const task: Task<Data> = { name, done: Promise.resolve() };
     this.tasks.set(name, task);
-    task.done = this.doJob(employer, given, task)
+    task.done = this.doJob(context, given, task)
       .catch(async (error: unknown) => {
         // Otherwise the job would stay assigned to this worker forever.
-        if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await employer.shift.end(error);
+        if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await context.shift.end(error);
       })
       .finally(() => this.tasks.delete(name));
   }
 
   /** Fetches a job that was too large to be delivered in a batch. Returns undefined if it was cancelled. */
-  private async whole({ id, claim }: GivenJob, { signal }: Shift): Promise<GivenJob | undefined> {
-    const { jobs } = await persist(
-      () => this.place.ask({ of: 'one', name: id }, { ...PRESENT, signal }),
+  private async whole(
+    { id, claim }: AssignedJob,
+    { signal }: WorkerSession,
+  ): Promise<AssignedJob | undefined> {
+    const { jobs } = await retryTransient(
+      () => this.place.ask({ of: 'one', name: id }, { ...LINEARIZABLE, signal }),
       signal,
     );
     return jobs.find((job) => job.claim === claim);
   }
 
-  private async doJob(employer: Employer, told: GivenJob, task: Task<Data>): Promise<void> {
-    const given = told.record.length > 0 ? told : await this.whole(told, employer.shift);
-    if (given === undefined || employer.shift.signal.aborted) return;
+  private async doJob(context: WorkerContext, delivered: AssignedJob, task: Task<Data>): Promise<void> {
+    const given = delivered.record.length > 0 ? delivered : await this.whole(delivered, context.shift);
+    if (given === undefined || context.shift.signal.aborted) return;
     const { record, problem } = readJob(
       given,
       this.expired?.ids.has(given.id) ? this.expired.reason : undefined,
     );
-    const job = new Job<Data>(employer, given, record, task.name);
+    const job = new Job<Data>(context, given, record, task.name);
     this.jobs.set(job, given.claim);
     task.job = job;
     try {
-      await (problem === undefined
-        ? this.attempt(job, employer, given, task)
-        : this.fail(job, problem, task));
+      await (problem === undefined ? this.attempt(job, context, given, task) : this.fail(job, problem, task));
     } finally {
       this.jobs.delete(job);
     }
@@ -347,16 +349,16 @@ export class Worker<Data = unknown> {
 
   private async attempt(
     job: Job<Data>,
-    employer: Employer,
-    given: GivenJob,
+    context: WorkerContext,
+    given: AssignedJob,
     task: Task<Data>,
   ): Promise<void> {
     let returned: unknown;
     try {
-      const run = (): Promise<unknown> => this.runInTurn(job, employer, given.claim, task);
+      const run = (): Promise<unknown> => this.runWithinConcurrency(job, context, given.claim, task);
       returned = await (isIsolated(given) ? runIsolated(run, [this.closing.signal, job.signal]) : run());
     } catch (error) {
-      return error === this.givenUp ? job.release() : this.fail(job, error, task);
+      return error === this.closedError ? job.release() : this.fail(job, error, task);
     }
     await job.end(returned, (why) => {
       if (!this.hasWarnedOfResult)
@@ -366,20 +368,20 @@ export class Worker<Data = unknown> {
   }
 
   /** Runs the handler as soon as fewer than `concurrency` handlers are running. */
-  private async runInTurn(
+  private async runWithinConcurrency(
     job: Job<Data>,
-    employer: Employer,
+    context: WorkerContext,
     claim: number,
     task: Task<Data>,
   ): Promise<unknown> {
     if (this.handlers < this.options.concurrency) this.handlers += 1;
     else await new Promise<void>((resolve) => this.turns.push(resolve));
     try {
-      if (this.closing.signal.aborted || job.isOver) throw this.givenUp;
-      if (!employer.isOld && employer.clusterVersion >= STRICT_QUEUES_LEVEL) {
-        const { shift } = employer;
-        await shift.starts.report(claim).catch((error: unknown) => shift.end(error));
-        if (job.signal.aborted) throw this.givenUp;
+      if (this.closing.signal.aborted || job.isOver) throw this.closedError;
+      if (!context.isOld && context.clusterVersion >= STRICT_QUEUES_LEVEL) {
+        const { shift: session } = context;
+        await session.starts.report(claim).catch((error: unknown) => session.end(error));
+        if (job.signal.aborted) throw this.closedError;
       }
       const { handler } = this;
       return await job.run(() => runNamedTask(task.name, () => handler(job)));
@@ -408,7 +410,7 @@ export class Worker<Data = unknown> {
  * job earlier, if it did.
  */
 function readJob(
-  given: GivenJob,
+  given: AssignedJob,
   cause: KvdError | undefined,
 ): {
   readonly record: JobRecord;

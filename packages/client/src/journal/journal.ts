@@ -15,7 +15,7 @@ import type { Bytes } from '../bytes.js';
 import { bad, checkFields, checkObject, checkWhole } from '../checks.js';
 import { type Caller, refuseOlder, unexpected } from '../dispatch/caller.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
-import type { Parts } from '../ownership/ownership.js';
+import type { ClientContext } from '../ownership/ownership.js';
 import { asDone, type DeleteResult } from '../results.js';
 import { op } from '../txn.js';
 import type { JournalEntry } from './journal-entry.js';
@@ -33,7 +33,7 @@ export class Journal {
   constructor(
     readonly name: string,
     private readonly caller: Caller,
-    private readonly parts: Parts,
+    private readonly parts: ClientContext,
   ) {
     checkJournalName(name);
   }

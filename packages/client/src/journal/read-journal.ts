@@ -18,7 +18,7 @@ import {
 } from '@kvd/protocol';
 import { bad, checkFlag, checkSignal } from '../checks.js';
 import type { ReadOptions } from '../options.js';
-import type { Parts } from '../ownership/ownership.js';
+import type { ClientContext } from '../ownership/ownership.js';
 import { JournalEntry } from './journal-entry.js';
 
 export interface JournalReadOptions extends ReadOptions {
@@ -34,11 +34,11 @@ export interface JournalReadOptions extends ReadOptions {
 type ReadPage = (from: number, limit: number, how: ReadOptions) => Promise<JournalPage>;
 
 const PAGE_ENTRIES = 512;
-const PAUSE_MS = 250;
+const RETRY_DELAY_MS = 250;
 
 export async function* readJournal(
   name: string,
-  { over, watch }: Pick<Parts, 'over' | 'watch'>,
+  { over, watch }: Pick<ClientContext, 'over' | 'watch'>,
   read: ReadPage,
   options: JournalReadOptions,
 ): AsyncGenerator<JournalEntry, void, void> {
@@ -48,7 +48,7 @@ export async function* readJournal(
   checkFlag('follow', follow);
   const signal = checkSignal(how.signal);
   /** Whether the application has stopped the read. */
-  const isLeft = (): boolean =>
+  const isStopped = (): boolean =>
     over.aborted || (signal?.aborted === true && signal.reason?.name !== 'TimeoutError');
   const prefix = journalPrefix(name);
   let next = from ?? 0;
@@ -57,7 +57,7 @@ export async function* readJournal(
   /** At the end, a stale read is enough: the replica that reported a new entry also has it. */
   const atEnd: ReadOptions = { consistency: 'stale', ...how };
   /** The index of the first entry appended since the reader reached the end. */
-  let came: number | null = null;
+  let firstNewIndex: number | null = null;
   let page = await read(next, PAGE_ENTRIES, how);
   if (!follow) end = page.last;
   for (;;) {
@@ -71,16 +71,16 @@ export async function* readJournal(
       // After a restore, a journal has a gap between its last entry and the next index.
       if (!page.more) {
         next = Math.max(next, page.last + 1);
-        came = await aChange(watch, prefix, next, page.revision, signal);
+        firstNewIndex = await waitForChange(watch, prefix, next, page.revision, signal);
       }
-      if (follow && isLeft()) return;
+      if (follow && isStopped()) return;
       const options = page.more ? how : atEnd;
-      page = await readJournalOn((from) => read(from, PAGE_ENTRIES, options), next, came);
+      page = await readJournalOn((from) => read(from, PAGE_ENTRIES, options), next, firstNewIndex);
     } catch (error) {
-      if (follow && isLeft()) return;
+      if (follow && isStopped()) return;
       if (!follow || !(error instanceof KvdError && ERRORS[error.code].retry)) throw error;
       // For instance, the cluster has no quorum. A reader in follow mode waits for it, as a watch does.
-      await sleep(PAUSE_MS, undefined, { signal: over }).catch(() => undefined);
+      await sleep(RETRY_DELAY_MS, undefined, { signal: over }).catch(() => undefined);
       page = { ...page, entries: [], more: true };
     }
   }
@@ -90,8 +90,8 @@ export async function* readJournal(
  * Resolves when an entry at or after `next` has changed since the revision, and may resolve earlier. Returns the index
  * of that entry if it is known.
  */
-async function aChange(
-  watch: Parts['watch'],
+async function waitForChange(
+  watch: ClientContext['watch'],
   prefix: string,
   next: number,
   revision: number,

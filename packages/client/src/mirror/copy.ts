@@ -6,7 +6,7 @@ import type { WatchEvent } from '../watch/watch-event.js';
 /** Called for each key that changes. At least one of `before` and `entry` is defined. */
 export type OnChange = (name: string, before: Entry | undefined, entry: Entry | undefined) => void;
 
-export class Copy {
+export class MirrorCopy {
   revision = 0;
   /** The entries by key string (the key's bytes as a latin1 string). */
   private entries = new Map<string, Entry>();

@@ -14,11 +14,11 @@ import { type Bytes, toKeys } from '../bytes.js';
 import { checkObject, sharedOf } from '../checks.js';
 import type { Entry } from '../entry.js';
 import type { OperationOptions, RangeOptions } from '../options.js';
-import type { Parts } from '../ownership/ownership.js';
+import type { ClientContext } from '../ownership/ownership.js';
 import type { WatchBatch } from '../watch/watch.js';
 import type { WatchEvent } from '../watch/watch-event.js';
 import { WatchReader } from '../watch/watch-reader.js';
-import { Copy, type OnChange } from './copy.js';
+import { MirrorCopy, type OnChange } from './copy.js';
 import { LatestChanges, type MirrorChange } from './latest-changes.js';
 
 /** Callbacks for client features that are built on a mirror. */
@@ -35,13 +35,13 @@ export interface MirrorFeed {
 export interface MirrorOptions extends RangeOptions, OperationOptions {}
 
 /** The cluster's state of the range at a revision. */
-interface Present {
+interface CurrentState {
   readonly revision: number;
   /** Null if there are too many keys to compare individually. */
   readonly keys: readonly Entry[] | null;
 }
 
-const PAUSE_MS = 250;
+const RETRY_DELAY_MS = 250;
 /** A range of up to this many keys can be read as one page. */
 const FEW_KEYS = 500;
 /** How long sync() waits for the watch before it reads the history. */
@@ -62,7 +62,7 @@ export class Mirror {
   private readonly lost = new AbortController();
   /** Fires when the mirror has ended, to stop its background work. */
   private readonly over = new AbortController();
-  private readonly copy = new Copy((name, before, entry) => {
+  private readonly copy = new MirrorCopy((name, before, entry) => {
     for (const { changes } of this.readers) changes.note(name, before, entry);
     this.feed.onChange?.(name, before, entry);
   });
@@ -78,7 +78,7 @@ export class Mirror {
   private refusal: KvdError | null = null;
 
   private constructor(
-    private readonly parts: Parts,
+    private readonly parts: ClientContext,
     private readonly range: RangeOptions,
     private readonly feed: MirrorFeed,
   ) {
@@ -86,7 +86,7 @@ export class Mirror {
   }
 
   /** @internal Resolves when the initial load is complete. */
-  static async open(parts: Parts, options: MirrorOptions, feed: MirrorFeed = {}): Promise<Mirror> {
+  static async open(parts: ClientContext, options: MirrorOptions, feed: MirrorFeed = {}): Promise<Mirror> {
     checkOptions(checkObject('mirror', options), RANGE_OPTIONS);
     const { prefix, from, to } = options;
     const range = { prefix, from, to } as RangeOptions;
@@ -149,8 +149,8 @@ export class Mirror {
     this.check();
     const reads = { ...options, consistency: 'linearizable' } as const;
     try {
-      const present = await this.readPresent(reads);
-      if (!(await this.comesTo(present))) await this.catchUp(present.revision, reads);
+      const present = await this.readCurrentState(reads);
+      if (!(await this.waitForRevision(present))) await this.catchUp(present.revision, reads);
     } catch (error) {
       this.check();
       if (!hasCode(error, 'KVD_COMPACTED')) throw error;
@@ -189,7 +189,7 @@ export class Mirror {
    * Reads the current revision, and the keys if there are few. It reads the mirror's own range, because the token may
    * have no permission for other keys.
    */
-  private async readPresent(reads: OperationOptions): Promise<Present> {
+  private async readCurrentState(reads: OperationOptions): Promise<CurrentState> {
     const limit = this.copy.size <= FEW_KEYS ? FEW_KEYS + 1 : 1;
     const { entries, revision } = await this.parts.reads.all({ ...this.range, limit, keysOnly: true }, reads);
     return { revision, keys: entries.length < limit ? entries : null };
@@ -200,7 +200,7 @@ export class Mirror {
    * revisions, it is already up to date. Otherwise the watch must deliver the changes; resolves with false if it does
    * not do so in time.
    */
-  private async comesTo({ revision, keys }: Present): Promise<boolean> {
+  private async waitForRevision({ revision, keys }: CurrentState): Promise<boolean> {
     const { copy } = this;
     const endMs = performance.now() + WATCH_MS;
     while (copy.revision < revision) {
@@ -254,7 +254,7 @@ export class Mirror {
         return await this.load({ timeoutMs: TIMEOUT_MS_MAX, signal }, Number.POSITIVE_INFINITY);
       } catch (error) {
         if (!(error instanceof KvdError && ERRORS[error.code].retry)) return this.fail(error as KvdError);
-        await sleep(PAUSE_MS, undefined, { signal }).catch(() => undefined);
+        await sleep(RETRY_DELAY_MS, undefined, { signal }).catch(() => undefined);
       }
     }
   }

@@ -1,5 +1,5 @@
 /**
- * Acquires a lock, leadership or a semaphore permit: joins the wait queue (queue.ts) and waits until it is admitted.
+ * Acquires a lock, leadership or a semaphore permit: joins the wait queue (wait-queue.ts) and waits until it is admitted.
  * Each contender watches only the key of the contender that blocks it, so a release wakes only the next in line.
  */
 import { checkOptions, errorMessage, ERRORS, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
@@ -10,13 +10,13 @@ import type { Entry } from '../entry.js';
 import type { Lease, Leases } from '../lease.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
 import { compare, op } from '../txn.js';
-import { isFinal, leave, Ownership, type Parts } from './ownership.js';
-import { Patience } from './patience.js';
-import { isSomebodys, keyOf, markOf, obstacleOf, queueOf } from './queue.js';
-import type { WaitingRooms } from './waiting-room.js';
+import { isFinal, abandonLease, Ownership, type ClientContext } from './ownership.js';
+import { AcquireDeadline } from './acquire-deadline.js';
+import { hasOwner, keyOf, markOf, blockerOf, queueOf } from './wait-queue.js';
+import type { SemaphoreWaiters } from './semaphore-waiters.js';
 
 /** The lock, election or semaphore to acquire. */
-export interface Place {
+export interface AcquireTarget {
   /** The prefix of the contenders' keys. */
   readonly prefix: string;
   /** Its description in error messages. */
@@ -27,7 +27,7 @@ export interface Place {
    * For a semaphore, the shared waiter lists in which to wait for any holder to leave. Absent for a lock or an
    * election.
    */
-  readonly rooms?: WaitingRooms;
+  readonly rooms?: SemaphoreWaiters;
   /** True if it is released when the client is closed. */
   readonly isGivenBack?: boolean;
 }
@@ -59,8 +59,8 @@ const OWNER_BYTES_MAX = 32 * 1024;
  * unavailable for longer than ttlMs, queues again.
  */
 export async function contend(
-  parts: Parts,
-  place: Place,
+  parts: ClientContext,
+  place: AcquireTarget,
   value: Bytes,
   options: ContendOptions,
 ): Promise<Ownership> {
@@ -74,61 +74,62 @@ export async function contend(
   if (timeoutMs !== undefined && !(timeoutMs > 0 && timeoutMs <= TIMEOUT_MS_MAX))
     throw bad(`timeoutMs: ${timeoutMs} is not a number of ms from 1 to ${TIMEOUT_MS_MAX}`);
   parts.over.throwIfAborted();
-  const patience = new Patience(what, timeoutMs, parts.over, signal);
+  const deadline = new AcquireDeadline(what, timeoutMs, parts.over, signal);
   try {
     for (;;) {
       try {
-        return await queueUp(parts, place, value, { ...rest, ttlMs, tryOnce }, patience);
+        return await queueUp(parts, place, value, { ...rest, ttlMs, tryOnce }, deadline);
       } catch (error) {
-        if (patience.signal.aborted) throw patience.signal.reason;
-        if (!mayPass(error)) throw error;
+        if (deadline.signal.aborted) throw deadline.signal.reason;
+        if (!isRetryable(error)) throw error;
         // Without an explicit timeout, only the wait in the queue may last forever: a contender that was never in the
         // queue, or that tries only once, gets the error.
-        if (timeoutMs === undefined && (tryOnce || !patience.hasLease)) throw error;
+        if (timeoutMs === undefined && (tryOnce || !deadline.hasLease)) throw error;
       }
-      await patience.pause();
+      await deadline.pause();
     }
   } finally {
-    patience.end();
+    deadline.end();
   }
 }
 
 /** Joins the queue once and waits until it is admitted. */
 async function queueUp(
-  parts: Parts,
-  place: Place,
+  parts: ClientContext,
+  place: AcquireTarget,
   value: Bytes,
   { ttlMs, ...options }: MutationOptions & { readonly ttlMs: number; readonly tryOnce: boolean },
-  patience: Patience,
+  deadline: AcquireDeadline,
 ): Promise<Ownership> {
   const { what } = place;
-  const lease = await grantUnless(parts.leases, ttlMs, patience.signal);
-  patience.hasLease = true;
-  const givenUp = AbortSignal.any([patience.signal, lease.signal]);
+  const lease = await grantUnless(parts.leases, ttlMs, deadline.signal);
+  deadline.hasLease = true;
+  const givenUp = AbortSignal.any([deadline.signal, lease.signal]);
   let ownership: Ownership | null = null;
-  let keep = (): void => undefined;
+  let unregister = (): void => undefined;
   try {
-    if (place.isGivenBack) keep = parts.belongings.add(async () => ownership?.giveBack() ?? leave(lease));
+    if (place.isGivenBack)
+      unregister = parts.belongings.add(async () => ownership?.giveBack() ?? abandonLease(lease));
     ownership = await new Contender(parts, place, lease, givenUp).waitForTurn(value, options);
-    ownership.onEnd(keep);
+    ownership.onEnd(unregister);
     return ownership;
   } catch (error) {
-    keep();
+    unregister();
     const { aborted: isLost, reason } = lease.signal;
     if (isLost) {
       // The contender's key may still exist in the cluster and block the next contender.
-      void leave(lease, ttlMs);
+      void abandonLease(lease, ttlMs);
       throw isFinal(reason)
         ? reason
         : withCause(new KvdError('KVD_LOCK_LOST', `${what}: ${errorMessage(reason)}`), reason);
     }
-    await leave(lease);
+    await abandonLease(lease);
     throw error;
   }
 }
 
 /** True if another attempt can succeed after this error. */
-function mayPass(error: unknown): boolean {
+function isRetryable(error: unknown): boolean {
   return error instanceof KvdError && (ERRORS[error.code].retry || LOST_PLACE.has(error.code));
 }
 
@@ -138,17 +139,17 @@ function mayPass(error: unknown): boolean {
  */
 async function grantUnless(leases: Leases, ttlMs: number, givenUp: AbortSignal): Promise<Lease> {
   const grant = leases.grant({ ttlMs, keepAlive: true });
-  let stayOn = (): void => undefined;
+  let removeAbortListener = (): void => undefined;
   const onGivenUp = new Promise<never>((_, reject) => {
-    stayOn = onAbort(givenUp, () => reject(givenUp.reason as Error));
+    removeAbortListener = onAbort(givenUp, () => reject(givenUp.reason as Error));
   });
   try {
     return await Promise.race([grant, onGivenUp]);
   } catch (error) {
-    if (givenUp.aborted) void grant.then((lease) => leave(lease)).catch(() => undefined);
+    if (givenUp.aborted) void grant.then((lease) => abandonLease(lease)).catch(() => undefined);
     throw error;
   } finally {
-    stayOn();
+    removeAbortListener();
   }
 }
 
@@ -161,8 +162,8 @@ class Contender {
   private readonly key: string;
 
   constructor(
-    private readonly parts: Parts,
-    private readonly place: Place,
+    private readonly parts: ClientContext,
+    private readonly place: AcquireTarget,
     private readonly lease: Lease,
     /** Fires when there is no point in waiting any longer. */
     private readonly givenUp: AbortSignal,
@@ -180,11 +181,11 @@ class Contender {
     for (;;) {
       const { entries, revision } = await this.readQueue().catch(unlessCompacted);
       if (revision === 0) continue;
-      const queue = queueOf(rooms === undefined ? entries : entries.filter(isSomebodys), prefix);
+      const queue = queueOf(rooms === undefined ? entries : entries.filter(hasOwner), prefix);
       const at = queue.findIndex((each) => each.key === key);
       const own = queue[at];
       if (own === undefined) throw new KvdError('KVD_LOCK_LOST', `${what}: the place in the queue is gone`);
-      const obstacle = obstacleOf(queue, at);
+      const obstacle = blockerOf(queue, at);
       if (obstacle === 'nothing') {
         // The lease may have expired while this process was suspended.
         this.lease.checkTime();

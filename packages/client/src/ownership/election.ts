@@ -1,6 +1,6 @@
 /**
  * Leader election: at most one leader at a time, visible to all clients. Candidates queue as they do for a lock
- * (queue.ts).
+ * (wait-queue.ts).
  */
 import { KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { isTimeout } from '../dispatch/abort.js';
@@ -10,8 +10,8 @@ import { Fenced } from './fenced.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
 import { bad } from '../checks.js';
 import { contend, type ContendOptions } from './contender.js';
-import type { Ownership, Parts } from './ownership.js';
-import { contenders } from './queue.js';
+import type { Ownership, ClientContext } from './ownership.js';
+import { contenders } from './wait-queue.js';
 import { op } from '../txn.js';
 import type { Writes } from '../writes.js';
 
@@ -58,7 +58,7 @@ export class Election {
 
   /** @internal */
   constructor(
-    private readonly parts: Parts,
+    private readonly parts: ClientContext,
     readonly name: string,
   ) {
     if (typeof name !== 'string' || name === '') throw bad('an election needs a name');

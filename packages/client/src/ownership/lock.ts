@@ -1,11 +1,11 @@
-/** Distributed locks, exclusive or shared (read-write locks), granted in FIFO order. See queue.ts. */
+/** Distributed locks, exclusive or shared (read-write locks), granted in FIFO order. See wait-queue.ts. */
 import type { Bytes } from '../bytes.js';
 import { Fenced } from './fenced.js';
 import type { MutationOptions } from '../options.js';
 import { bad, checkFlag, checkObject } from '../checks.js';
 import { contend, type ContendOptions } from './contender.js';
-import type { Ownership, Parts } from './ownership.js';
-import { SHARED } from './queue.js';
+import type { Ownership, ClientContext } from './ownership.js';
+import { SHARED } from './wait-queue.js';
 import type { Writes } from '../writes.js';
 
 export interface LockOptions extends ContendOptions {
@@ -44,7 +44,7 @@ export class Lock extends Fenced {
 /** `kv.lock`: acquires locks. */
 export class Locks {
   /** @internal */
-  constructor(private readonly parts: Parts) {}
+  constructor(private readonly parts: ClientContext) {}
 
   /**
    * Waits for a lock. Locks are granted in the order in which they were requested. If the position in the queue is
@@ -58,12 +58,12 @@ export class Locks {
   async acquire(name: string, options: LockOptions = {}): Promise<Lock> {
     if (typeof name !== 'string' || name === '') throw bad('a lock needs a name');
     const { value = '', shared, ...rest } = checkObject('options', options);
-    const place = {
+    const resource = {
       prefix: `kvd/lock/${name}/`,
       what: `lock '${name}'`,
       room: checkFlag('shared', shared) ? SHARED : 1,
     };
-    const ownership = await contend(this.parts, place, value, rest);
+    const ownership = await contend(this.parts, resource, value, rest);
     return new Lock(name, this.parts.writes, ownership);
   }
 }

@@ -6,7 +6,7 @@
  * advisory: safety does not depend on it.
  */
 import { checkOptions, type Compare, errorMessage, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
-import type { Belongings } from '../belongings.js';
+import type { HeldResources } from '../held-resources.js';
 import { toBytes } from '../bytes.js';
 import type { Lease, Leases } from '../lease.js';
 import type { MutationOptions, WatchOptions } from '../options.js';
@@ -16,7 +16,7 @@ import type { Watch } from '../watch/watch.js';
 import type { Writes } from '../writes.js';
 
 /** The client internals that locks, elections and the other higher-level features depend on. */
-export interface Parts {
+export interface ClientContext {
   readonly reads: Reads;
   readonly writes: Writes;
   readonly leases: Leases;
@@ -25,18 +25,18 @@ export interface Parts {
   /** The default timeout of an operation, in ms. */
   readonly timeoutMs: number;
   /** The resources that are released when the client is closed. */
-  readonly belongings: Belongings;
+  readonly belongings: HeldResources;
   watch(options: WatchOptions): Watch;
 }
 
 /** How long to wait for the revocation of the lease of a contender that gives up. */
-export const GOODBYE_MS = 2_000;
+export const REVOKE_TIMEOUT_MS = 2_000;
 
 /**
  * Deletes the contender's key by revoking its lease. If that fails, the lease expires on its own, because it is no
  * longer kept alive.
  */
-export async function leave(lease: Lease, timeoutMs = GOODBYE_MS): Promise<void> {
+export async function abandonLease(lease: Lease, timeoutMs = REVOKE_TIMEOUT_MS): Promise<void> {
   lease.stopKeepAlive();
   await lease.revoke({ timeoutMs: Math.min(timeoutMs, TIMEOUT_MS_MAX) }).catch(() => undefined);
 }
@@ -54,7 +54,7 @@ export class Ownership {
     this.lose(errorMessage(this.lease.signal.reason), this.lease.signal.reason);
 
   constructor(
-    private readonly parts: Parts,
+    private readonly parts: ClientContext,
     readonly what: string,
     /** The owner's key. */
     readonly key: string,
@@ -83,7 +83,7 @@ export class Ownership {
   /** Releases ownership because the client is about to close. */
   async giveBack(): Promise<void> {
     this.lose('the client was closed', new KvdError('KVD_CLOSED', 'the client was closed'));
-    await leave(this.lease);
+    await abandonLease(this.lease);
   }
 
   /** A transaction condition that holds as long as this client is the owner. */
@@ -134,7 +134,7 @@ export class Ownership {
     if (this.isOver) return;
     this.end();
     // The owner's key may still exist and block the next contender.
-    if (!isFinal(cause)) void leave(this.lease);
+    if (!isFinal(cause)) void abandonLease(this.lease);
     const code = isWrongCluster(cause) ? cause.code : 'KVD_LOCK_LOST';
     this.lost.abort(withCause(new KvdError(code, `${this.what} is lost: ${why}`), cause));
   }
@@ -152,12 +152,12 @@ export class Ownership {
         if (event.type === 'delete') this.lose('its key was deleted', undefined);
     } catch (error) {
       if (!(error instanceof KvdError && error.code === 'KVD_COMPACTED')) return;
-      await this.lookAgain();
+      await this.recheckKey();
     }
   }
 
   /** Reads whether the key still exists, after its events were compacted. */
-  private async lookAgain(): Promise<void> {
+  private async recheckKey(): Promise<void> {
     try {
       const options = {
         consistency: 'linearizable',

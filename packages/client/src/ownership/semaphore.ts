@@ -1,12 +1,12 @@
-/** Distributed semaphores: at most n holders at a time, admitted in FIFO order. See queue.ts. */
+/** Distributed semaphores: at most n holders at a time, admitted in FIFO order. See wait-queue.ts. */
 import type { Bytes } from '../bytes.js';
 import { bad, checkObject } from '../checks.js';
 import type { MutationOptions } from '../options.js';
 import type { Writes } from '../writes.js';
 import { contend, type ContendOptions } from './contender.js';
 import { Fenced } from './fenced.js';
-import type { Ownership, Parts } from './ownership.js';
-import type { WaitingRooms } from './waiting-room.js';
+import type { Ownership, ClientContext } from './ownership.js';
+import type { SemaphoreWaiters } from './semaphore-waiters.js';
 
 export interface PermitOptions extends ContendOptions {
   /** Informational text or bytes, such as the holder's name, stored under the holder's key. Up to 32 KiB. */
@@ -40,8 +40,8 @@ export class Permit extends Fenced {
 export class Semaphore {
   /** @internal */
   constructor(
-    private readonly parts: Parts,
-    private readonly rooms: WaitingRooms,
+    private readonly parts: ClientContext,
+    private readonly rooms: SemaphoreWaiters,
     readonly name: string,
     readonly n: number,
   ) {
@@ -53,13 +53,13 @@ export class Semaphore {
   async acquire(options: PermitOptions = {}): Promise<Permit> {
     const { value = '', ...rest } = checkObject('options', options);
     const { parts, name, n: room, rooms } = this;
-    const place = {
+    const resource = {
       prefix: `kvd/semaphore/${name}/`,
       what: `semaphore '${name}'`,
       room,
       rooms,
       isGivenBack: true,
     };
-    return new Permit(name, parts.writes, await contend(parts, place, value, rest));
+    return new Permit(name, parts.writes, await contend(parts, resource, value, rest));
   }
 }

@@ -4,14 +4,14 @@
  */
 import { KvdError } from '@kvd/protocol';
 import type { OperationOptions } from '../options.js';
-import type { Parts } from '../ownership/ownership.js';
+import type { ClientContext } from '../ownership/ownership.js';
 
 export class ClusterClock {
   /** The cluster's clock minus this process's monotonic clock. */
   private aheadMs = 0;
 
   constructor(
-    private readonly parts: Parts,
+    private readonly parts: ClientContext,
     /** A key that is written only to learn the time, so a write of it may be repeated. */
     private readonly key: string,
   ) {}

@@ -7,8 +7,8 @@ import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { writeJson } from '@kvd/protocol';
 import { Immer } from 'immer';
-import { type Answer, Answers, type AnswersJson } from './answers.js';
-import { settle } from './settle.js';
+import { type ApplyResult, ApplyResultCache, type ApplyResultCacheJson } from './result-cache.js';
+import { freezeState } from './freeze-state.js';
 
 export interface ApplyContext {
   /** The position of this command among all commands passed to apply(), starting at 1. */
@@ -31,7 +31,7 @@ export interface CommandJson {
 }
 
 /** What all copies must agree on at one log position. The state is frozen, so retaining it costs nothing. */
-export interface Moment {
+export interface ObjectCheckpoint {
   readonly state: object;
   readonly version: number;
   readonly index: number;
@@ -39,43 +39,43 @@ export interface Moment {
   readonly trail: number;
 }
 
-interface MachineJson extends Moment {
-  readonly answers: AnswersJson;
+interface MachineJson extends ObjectCheckpoint {
+  readonly answers: ApplyResultCacheJson;
 }
 
-// settle() freezes the state. If Immer did so, settle() could not tell what is new.
+// freezeState() freezes the state. If Immer did so, freezeState() could not tell what is new.
 const immer = new Immer({ autoFreeze: false });
 
-export class Machine {
+export class ObjectStateMachine {
   private constructor(
     private readonly apply: Apply<object, unknown, unknown>,
-    private now: Moment,
-    private readonly answers: Answers,
+    private now: ObjectCheckpoint,
+    private readonly answers: ApplyResultCache,
   ) {}
 
   /** @throws KvdError KVD_REJECTED: the state is not JSON */
-  static begin(apply: Apply<object, unknown, unknown>, state: object, version: number): Machine {
-    settle(state);
-    return new Machine(apply, { state, version, index: 0, trail: 0 }, new Answers());
+  static begin(apply: Apply<object, unknown, unknown>, state: object, version: number): ObjectStateMachine {
+    freezeState(state);
+    return new ObjectStateMachine(apply, { state, version, index: 0, trail: 0 }, new ApplyResultCache());
   }
 
-  static parse(apply: Apply<object, unknown, unknown>, text: string): Machine {
+  static parse(apply: Apply<object, unknown, unknown>, text: string): ObjectStateMachine {
     const { answers, ...moment } = JSON.parse(text) as MachineJson;
-    settle(moment.state);
-    return new Machine(apply, moment, new Answers(answers));
+    freezeState(moment.state);
+    return new ObjectStateMachine(apply, moment, new ApplyResultCache(answers));
   }
 
-  get moment(): Moment {
+  get moment(): ObjectCheckpoint {
     return this.now;
   }
 
   /** Returns the result of a command, or undefined if it was not applied or is no longer cached. */
-  answerTo(call: string, id: string | undefined): Answer | undefined {
+  answerTo(call: string, id: string | undefined): ApplyResult | undefined {
     return this.answers.of(call, id);
   }
 
   /** Applies the command, unless its id has been seen before. */
-  do({ call, command, wallMs, id }: CommandJson): Answer {
+  do({ call, command, wallMs, id }: CommandJson): ApplyResult {
     return this.answers.once(call, id, wallMs, () => this.run(command, wallMs));
   }
 
@@ -87,7 +87,7 @@ export class Machine {
     return JSON.stringify({ ...this.now, answers: this.answers.toJson() } satisfies MachineJson);
   }
 
-  private run(command: unknown, wallMs: number): Answer {
+  private run(command: unknown, wallMs: number): ApplyResult {
     const { state, version, trail } = this.now;
     const index = this.now.index + 1;
     this.now = { ...this.now, index };
@@ -102,7 +102,7 @@ export class Machine {
       const text = (JSON.stringify(result) as string | undefined) ?? null;
       const problem = problemOf(result);
       const next = immer.finishDraft(draft);
-      settle(next, state);
+      freezeState(next, state);
       this.now = { state: next, version, index, trail: crc32(text ?? '', trail) };
       return { code: 'done', text, ...(problem !== undefined && { problem }) };
     } catch (error) {
@@ -126,7 +126,7 @@ function problemOf(answer: unknown): string | undefined {
 }
 
 /** A hash that is equal for copies that agree. */
-export function hashOf(moment: Moment): string {
+export function hashOf(moment: ObjectCheckpoint): string {
   const { state, version, index, trail } = moment;
   return createHash('sha256')
     .update(JSON.stringify([version, index, trail, state]))

@@ -17,25 +17,25 @@ import type { Entry } from '../entry.js';
 import { Membership } from '../groups/membership.js';
 import { Mirror } from '../mirror/mirror.js';
 import type { CloseOptions, MutationOptions, OperationOptions } from '../options.js';
-import type { Parts } from '../ownership/ownership.js';
+import type { ClientContext } from '../ownership/ownership.js';
 import { settlesWithin } from '../timeouts.js';
 import { compare, op } from '../txn.js';
-import type { Answer } from './answers.js';
-import { Caretaker } from './caretaker.js';
+import type { ApplyResult } from './result-cache.js';
+import { ObjectSnapshotter } from './snapshotter.js';
 import { ClusterClock } from './cluster-clock.js';
-import { type Apply, hashOf, Machine } from './machine.js';
-import { patiently } from './patiently.js';
+import { type Apply, hashOf, ObjectStateMachine } from './machine.js';
+import { withDeadline } from './with-deadline.js';
 import { checkId, checkReplicateOptions, type DoOptions, type ReplicateOptions } from './options.js';
-import { type Head, type LogEntry, parseEntry, parseHead, Places } from './places.js';
+import { type SnapshotHead, type LogEntry, parseEntry, parseHead, ObjectKeys } from './object-keys.js';
 import { deleteSnapshots, readSnapshot, writeSnapshot } from './snapshots.js';
 
 /** A call of do() that is waiting for its result. */
-interface Caller {
+interface PendingCall {
   readonly id: string | undefined;
   /** The command's index in the log, once it is known. */
   at: number | null;
   /** Called with null if the result is no longer available. */
-  readonly resolve: (answer: Answer | null) => void;
+  readonly resolve: (answer: ApplyResult | null) => void;
 }
 
 const TTL_MS = 10_000;
@@ -48,13 +48,13 @@ export class Replicated<State extends object, Command, Result> {
    */
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
-  private readonly places: Places;
+  private readonly places: ObjectKeys;
   private readonly clock: ClusterClock;
   private refusal: KvdError | null = null;
-  private machine: Machine | null = null;
+  private machine: ObjectStateMachine | null = null;
   /** The last entry of the log that was applied. */
   private through = -1;
-  private head: Head | null = null;
+  private head: SnapshotHead | null = null;
   /** The head was not compared with this copy's state yet. */
   private isHeadNew = false;
   /** Entries that have not been applied yet, by index. */
@@ -65,27 +65,27 @@ export class Replicated<State extends object, Command, Result> {
   private hasGap = true;
   private isLoading = false;
   /** The pending calls of do(), by call id. */
-  private readonly callers = new Map<string, Caller>();
+  private readonly callers = new Map<string, PendingCall>();
   private me: Membership | null = null;
   private copies: Mirror | null = null;
   private log: Mirror | null = null;
-  private caretaker: Caretaker | null = null;
+  private caretaker: ObjectSnapshotter | null = null;
   private begin = (): void => undefined;
   private readonly begun = new Promise<void>((resolve) => (this.begin = resolve));
 
   private constructor(
-    private readonly parts: Parts,
+    private readonly parts: ClientContext,
     readonly name: string,
     private readonly options: ReplicateOptions<State, Command, Result>,
   ) {
     this.signal = this.lost.signal;
-    this.places = new Places(name);
+    this.places = new ObjectKeys(name);
     this.clock = new ClusterClock(parts, this.places.entered);
   }
 
   /** @internal Resolves when this copy has applied all earlier commands. */
   static async open<State extends object, Command, Result>(
-    parts: Parts,
+    parts: ClientContext,
     name: string,
     options: ReplicateOptions<State, Command, Result>,
   ): Promise<Replicated<State, Command, Result>> {
@@ -96,7 +96,7 @@ export class Replicated<State extends object, Command, Result> {
     const limits = { timeoutMs: timeoutMs ?? parts.timeoutMs, ...(signal !== undefined && { signal }) };
     try {
       const late = (why: string): KvdError => new KvdError('KVD_TIMEOUT', `${copy.what} ${why}`);
-      await patiently(copy.start(limits), limits, late);
+      await withDeadline(copy.start(limits), limits, late);
       return copy;
     } catch (error) {
       void copy.giveUp(error as KvdError);
@@ -132,7 +132,7 @@ export class Replicated<State extends object, Command, Result> {
     checkId(id);
     this.present();
     const call = randomBytes(16).toString('hex');
-    const said = {
+    const logEntry = {
       type: 'command',
       call,
       command,
@@ -144,14 +144,14 @@ export class Replicated<State extends object, Command, Result> {
     const sinceMs = performance.now();
     const unknown = (why: string): KvdError =>
       new KvdError('KVD_OUTCOME_UNKNOWN', `the answer of ${this.what} ${why}`);
-    const answered = new Promise<Answer | null>((resolve) => {
+    const answered = new Promise<ApplyResult | null>((resolve) => {
       this.callers.set(call, { id, at: null, resolve });
     });
-    const untilAnswered = (): Promise<Answer | null> => patiently(answered, limits, unknown, sinceMs);
+    const untilAnswered = (): Promise<ApplyResult | null> => withDeadline(answered, limits, unknown, sinceMs);
     try {
       // A failed write ends the wait, because it has the same limits and reports whether anything was sent. The result
       // can still arrive only if the write's outcome is unknown.
-      const written = this.write(said, how).then(untilAnswered, (error: KvdError) =>
+      const written = this.write(logEntry, how).then(untilAnswered, (error: KvdError) =>
         error.outcome === 'unknown' ? untilAnswered() : Promise.reject(error),
       );
       const answer = await Promise.race([answered, written]);
@@ -173,7 +173,7 @@ export class Replicated<State extends object, Command, Result> {
       throw this.refusal ?? error;
     });
     const late = (why: string): KvdError => new KvdError('KVD_TIMEOUT', `${this.what} ${why}`);
-    await patiently(this.whole(), { timeoutMs: this.parts.timeoutMs, ...options }, late);
+    await withDeadline(this.whole(), { timeoutMs: this.parts.timeoutMs, ...options }, late);
     this.present();
   }
 
@@ -191,7 +191,7 @@ export class Replicated<State extends object, Command, Result> {
   }
 
   /** @throws KvdError This copy cannot continue */
-  private present(): Machine {
+  private present(): ObjectStateMachine {
     if (this.refusal !== null) throw this.refusal;
     if (this.machine === null) throw new KvdError('KVD_INTERNAL', `${this.what} has no state`, 'not-done');
     return this.machine;
@@ -228,7 +228,7 @@ export class Replicated<State extends object, Command, Result> {
         onStep: () => this.onStep(),
       },
     );
-    this.caretaker = new Caretaker(parts, places, this.me, this.copies, this.log);
+    this.caretaker = new ObjectSnapshotter(parts, places, this.me, this.copies, this.log);
     this.me.signal.addEventListener('abort', () => this.fail(this.me?.signal.reason as KvdError));
     while (this.head === null && this.refusal === null) await this.found(this.caretaker, limits);
     this.onStep();
@@ -239,13 +239,13 @@ export class Replicated<State extends object, Command, Result> {
   }
 
   /** Creates the object, unless another process does so first. */
-  private async found(caretaker: Caretaker, limits: OperationOptions): Promise<void> {
+  private async found(caretaker: ObjectSnapshotter, limits: OperationOptions): Promise<void> {
     const { parts, places } = this;
     const state = checkObject('initial()', this.options.initial());
-    const machine = Machine.begin(this.applied, state, caretaker.knownByAll);
+    const machine = ObjectStateMachine.begin(this.applied, state, caretaker.knownByAll);
     const id = places.newSnapshot(0);
     const size = await writeSnapshot(parts, places, id, machine.toText(), limits);
-    const head: Head = { id, through: 0, ...size, hash: hashOf(machine.moment) };
+    const head: SnapshotHead = { id, through: 0, ...size, hash: hashOf(machine.moment) };
     const made = await parts.writes.transact(
       {
         compares: [compare.absent(places.head), caretaker.nobodyEntered],
@@ -324,25 +324,25 @@ export class Replicated<State extends object, Command, Result> {
     const { machine, caretaker } = this;
     if (machine === null || caretaker === null || this.refusal !== null) return;
     this.through = number;
-    let said: LogEntry;
+    let logEntry: LogEntry;
     try {
-      said = parseEntry(entry.text());
+      logEntry = parseEntry(entry.text());
     } catch (error) {
       return this.fail(error as KvdError);
     }
     caretaker.count(entry.value.length);
-    if (said.type === 'command') {
-      const answer = machine.do(said);
-      this.callers.get(said.call)?.resolve(answer);
-    } else if (said.type === 'mark') caretaker.mark(number, said.writer, machine);
-    else if (said.version > machine.moment.version) {
-      machine.setVersion(said.version);
+    if (logEntry.type === 'command') {
+      const answer = machine.do(logEntry);
+      this.callers.get(logEntry.call)?.resolve(answer);
+    } else if (logEntry.type === 'mark') caretaker.mark(number, logEntry.writer, machine);
+    else if (logEntry.version > machine.moment.version) {
+      machine.setVersion(logEntry.version);
       this.checkVersion(machine);
     }
   }
 
   /** Loads a snapshot, because log entries have been trimmed. */
-  private async load(head: Head): Promise<void> {
+  private async load(head: SnapshotHead): Promise<void> {
     this.isLoading = true;
     try {
       const text = await readSnapshot(this.parts, this.places, head, {});
@@ -359,9 +359,9 @@ export class Replicated<State extends object, Command, Result> {
     this.onStep();
   }
 
-  private adopt(head: Head, snapshot: string): void {
+  private adopt(head: SnapshotHead, snapshot: string): void {
     try {
-      this.machine = Machine.parse(this.applied, snapshot);
+      this.machine = ObjectStateMachine.parse(this.applied, snapshot);
     } catch {
       return this.failAsEdited('its snapshot is not valid');
     }
@@ -371,7 +371,7 @@ export class Replicated<State extends object, Command, Result> {
     for (const caller of this.callers.keys()) this.answerFromState(caller);
   }
 
-  private checkVersion({ moment }: Machine): void {
+  private checkVersion({ moment }: ObjectStateMachine): void {
     const { version } = this.options;
     if (moment.version <= version) return;
     const message = `${this.what} has version ${moment.version} from command ${moment.index + 1} on, and this program knows ${version}`;
@@ -386,13 +386,16 @@ export class Replicated<State extends object, Command, Result> {
 
   // Pending calls
 
-  private async write(said: LogEntry & { readonly call: string }, options: MutationOptions): Promise<void> {
-    const parts = { compares: [], success: [this.places.append(said)], failure: [] };
+  private async write(
+    logEntry: LogEntry & { readonly call: string },
+    options: MutationOptions,
+  ): Promise<void> {
+    const parts = { compares: [], success: [this.places.append(logEntry)], failure: [] };
     const [result] = (await this.parts.writes.transact(parts, options)).results;
-    const caller = this.callers.get(said.call);
+    const caller = this.callers.get(logEntry.call);
     if (caller === undefined || result?.type !== 'appended') return;
     caller.at = result.index;
-    if (caller.at <= this.through) this.answerFromState(said.call);
+    if (caller.at <= this.through) this.answerFromState(logEntry.call);
   }
 
   /** Resolves a call from the result cache: its command may be in the snapshot that this copy loaded. */

@@ -1,23 +1,23 @@
 /** Stores snapshots of any size by splitting them into values of at most PART_BYTES. */
 import type { OperationOptions } from '../options.js';
-import type { Parts } from '../ownership/ownership.js';
-import type { Head, Places } from './places.js';
+import type { ClientContext } from '../ownership/ownership.js';
+import type { SnapshotHead, ObjectKeys } from './object-keys.js';
 
 const PART_BYTES = 512 * 1024;
 const PART_DIGITS = 6;
 
 /** Writes the parts of a snapshot. They take effect once the head points to them. */
 export async function writeSnapshot(
-  { writes }: Parts,
-  places: Places,
+  { writes }: ClientContext,
+  keys: ObjectKeys,
   id: string,
   text: string,
   options: OperationOptions,
-): Promise<Pick<Head, 'parts' | 'bytes'>> {
+): Promise<Pick<SnapshotHead, 'parts' | 'bytes'>> {
   const bytes = Buffer.from(text);
   let parts = 0;
   for (let at = 0; at < bytes.length; at += PART_BYTES) {
-    const key = `${places.snapshots}${id}/${String(parts).padStart(PART_DIGITS, '0')}`;
+    const key = `${keys.snapshots}${id}/${String(parts).padStart(PART_DIGITS, '0')}`;
     await writes.put(key, bytes.subarray(at, at + PART_BYTES), options);
     parts += 1;
   }
@@ -26,12 +26,12 @@ export async function writeSnapshot(
 
 /** Returns null if a newer snapshot has replaced this one in the meantime. */
 export async function readSnapshot(
-  { reads }: Parts,
-  places: Places,
-  head: Head,
+  { reads }: ClientContext,
+  keys: ObjectKeys,
+  head: SnapshotHead,
   options: OperationOptions,
 ): Promise<string | null> {
-  const prefix = `${places.snapshots}${head.id}/`;
+  const prefix = `${keys.snapshots}${head.id}/`;
   const { entries: found } = await reads.all({ prefix, consistency: 'linearizable' }, options);
   const bytes = Buffer.concat(found.map(({ value }) => value));
   return found.length === head.parts && bytes.length === head.bytes ? bytes.toString() : null;
@@ -39,13 +39,13 @@ export async function readSnapshot(
 
 /** Deletes snapshots that are older than the one with this id, or only that one. */
 export async function deleteSnapshots(
-  { writes }: Parts,
-  places: Places,
+  { writes }: ClientContext,
+  keys: ObjectKeys,
   which: { readonly before: string } | { readonly only: string },
 ): Promise<void> {
   const range =
     'only' in which
-      ? { prefix: `${places.snapshots}${which.only}/` }
-      : { from: places.snapshots, to: places.snapshots + which.before };
+      ? { prefix: `${keys.snapshots}${which.only}/` }
+      : { from: keys.snapshots, to: keys.snapshots + which.before };
   await writes.deleteRange(range, { inParts: true });
 }

@@ -15,7 +15,7 @@ export interface WatchManagerHost {
 }
 
 /** How often the link is checked while only watches use it. */
-const LIFE_MS = 1_000;
+const LIVENESS_CHECK_MS = 1_000;
 
 export class WatchManager {
   private readonly subscriptions = new Set<Subscription>();
@@ -65,7 +65,7 @@ export class WatchManager {
         else watch.endByWish(aborted(signal));
       });
     }
-    this.life ??= setInterval(() => this.checkLife(), LIFE_MS).unref();
+    this.life ??= setInterval(() => this.checkLife(), LIVENESS_CHECK_MS).unref();
     subscription.proceed();
     return watch;
   }

@@ -11,7 +11,7 @@ import type { KvEvent, Revision, WatchMessage } from '@kvd/protocol';
 import { revisionOf } from './watch-event.js';
 
 /** The part of a message to deliver. */
-export interface Portion {
+export interface WatchDelivery {
   readonly previousRevision: Revision;
   readonly revision: Revision;
   readonly more: boolean;
@@ -26,7 +26,7 @@ export class WatchPosition {
    */
   private next: Revision;
   /** How many events of revision `next` have been delivered. */
-  private handedOn = 0;
+  private deliveredOfNext = 0;
   /**
    * The previous revision that the next message of this subscription must carry; null before the subscription has
    * started.
@@ -40,7 +40,7 @@ export class WatchPosition {
    */
   constructor(
     fromRevision: Revision,
-    private readonly tellsProgress = false,
+    private readonly reportsProgress = false,
   ) {
     this.next = fromRevision;
     this.last = Math.max(0, fromRevision - 1);
@@ -54,7 +54,7 @@ export class WatchPosition {
   /** Starts a new subscription. Returns the revision to request. */
   subscribe(): Revision {
     this.told = null;
-    this.toSkip = this.handedOn;
+    this.toSkip = this.deliveredOfNext;
     return this.next;
   }
 
@@ -62,18 +62,18 @@ export class WatchPosition {
    * Returns the new part of a message, null if nothing is new, or 'broken' if there is a gap and the watch must
    * resubscribe.
    */
-  take(message: Exclude<WatchMessage, { type: 'ended' }>): Portion | null | 'broken' {
+  take(message: Exclude<WatchMessage, { type: 'ended' }>): WatchDelivery | null | 'broken' {
     if (message.type === 'created') return this.created(message.revision);
     if (this.told === null) return 'broken';
     if (message.type === 'events') return this.events(message);
     // Everything up to this revision has arrived. The position must advance even without events, or compaction would
     // overtake it.
-    if (message.revision < this.next || this.handedOn > 0) return null;
+    if (message.revision < this.next || this.deliveredOfNext > 0) return null;
     this.next = message.revision + 1;
-    if (!this.tellsProgress) return null;
-    const portion = { previousRevision: this.last, revision: message.revision, more: false, events: [] };
+    if (!this.reportsProgress) return null;
+    const delivery = { previousRevision: this.last, revision: message.revision, more: false, events: [] };
     this.last = message.revision;
-    return portion;
+    return delivery;
   }
 
   private created(revision: Revision): null | 'broken' {
@@ -87,7 +87,7 @@ export class WatchPosition {
     return null;
   }
 
-  private events(message: Extract<WatchMessage, { type: 'events' }>): Portion | null | 'broken' {
+  private events(message: Extract<WatchMessage, { type: 'events' }>): WatchDelivery | null | 'broken' {
     const { events, previous, revision, more } = message;
     if (previous !== this.told || revision < this.next || !isOrdered(events, this.next, revision))
       return 'broken';
@@ -102,20 +102,20 @@ export class WatchPosition {
     const fresh = skipped === 0 ? events : events.slice(skipped);
     this.advance(fresh, revision, more);
     if (fresh.length === 0) return null;
-    const portion = { previousRevision: this.last, revision, more, events: fresh };
+    const delivery = { previousRevision: this.last, revision, more, events: fresh };
     this.last = revision;
-    return portion;
+    return delivery;
   }
 
   private advance(fresh: readonly KvEvent[], revision: Revision, more: boolean): void {
     if (!more) {
       this.next = revision + 1;
-      this.handedOn = 0;
+      this.deliveredOfNext = 0;
       return;
     }
-    if (revision > this.next) this.handedOn = 0;
+    if (revision > this.next) this.deliveredOfNext = 0;
     this.next = revision;
-    for (const event of fresh) if (isOf(event, revision)) this.handedOn += 1;
+    for (const event of fresh) if (isOf(event, revision)) this.deliveredOfNext += 1;
   }
 }
 

@@ -45,7 +45,7 @@ export class Subscription {
     bounds: WatchBounds,
   ) {
     this.position = new WatchPosition(request.fromRevision, bounds.progress);
-    this.watch = new Watch(bounds, { roomAgain: () => this.onRoomAgain(), closed: () => this.close() });
+    this.watch = new Watch(bounds, { roomAgain: () => this.onDrain(), closed: () => this.close() });
   }
 
   /** Subscribes if it is waiting and its backoff has elapsed. */
@@ -116,7 +116,7 @@ export class Subscription {
     this.watch.end(error);
   }
 
-  private onRoomAgain(): void {
+  private onDrain(): void {
     if (this.state.phase !== 'paused') return;
     this.state = { phase: 'waiting', untilMs: 0 };
     this.proceed();

@@ -3,7 +3,7 @@
  * pushes events into it, and is notified when the buffer has drained.
  */
 import { checkNoOptions, Fifo, KvdError } from '@kvd/protocol';
-import type { Portion } from './watch-position.js';
+import type { WatchDelivery } from './watch-position.js';
 import { WatchEvent } from './watch-event.js';
 import { WatchReader } from './watch-reader.js';
 
@@ -63,7 +63,7 @@ const EVENT_BYTES = 200;
 export class Watch implements AsyncIterable<WatchEvent> {
   private readonly beginning: Promise<number>;
   /** Whether the application has accessed `started`. */
-  private isAsked = false;
+  private isStartedAccessed = false;
   private readonly waiting = new Fifo<{ readonly batch: WatchBatch; readonly bytes: number }>();
   private events = 0;
   private bytes = 0;
@@ -90,7 +90,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
    * KVD_CLOSED in that case.
    */
   get started(): Promise<number> {
-    this.isAsked = true;
+    this.isStartedAccessed = true;
     return this.beginning;
   }
 
@@ -133,7 +133,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
   }
 
   /** @internal */
-  push({ previousRevision, revision, more, events }: Portion): void {
+  push({ previousRevision, revision, more, events }: WatchDelivery): void {
     if (this.isOver) return;
     const batch = { previousRevision, revision, more, events: events.map((event) => new WatchEvent(event)) };
     const bytes = batch.events.reduce((sum, event) => sum + bytesOf(event), EVENT_BYTES);
@@ -145,7 +145,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
 
   /** @internal Ends the watch at the application's request: through its signal, or by closing the client. */
   endByWish(error: KvdError): void {
-    this.end(this.isAsked ? error : null);
+    this.end(this.isStartedAccessed ? error : null);
   }
 
   /** @internal `error` null: the loop ends without an error. */

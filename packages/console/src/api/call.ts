@@ -1,6 +1,6 @@
 /** The console's HTTP client. It sends requests to the current endpoint (one replica), with this tab's token. */
 import { signal as state } from '@preact/signals';
-import { kept } from '../parts/kept.js';
+import { kept } from '../parts/persisted-signal.js';
 import { bytesOf } from './bytes.js';
 
 /** The token of this tab. It is gone when the tab is closed. */
@@ -20,17 +20,17 @@ export const isCutOff = state(false);
  * `silent`: the endpoint does not respond, and whatever responds next may be a different cluster. `foreign`: a
  * different cluster responds. In both cases the page requests only the status, without the token.
  */
-export const reach = state<'open' | 'silent' | 'foreign'>('open');
+export const reachability = state<'open' | 'silent' | 'foreign'>('open');
 
 /** Aborted when the page switches to another replica. Otherwise views would keep waiting for a paused one. */
-let stay = new AbortController();
+let endpointAbort = new AbortController();
 
 /** @param url the URL of the replica that receives all further requests */
-export function askAt(url: string): void {
-  const before = stay;
-  stay = new AbortController();
+export function switchEndpoint(url: string): void {
+  const before = endpointAbort;
+  endpointAbort = new AbortController();
   asked.value = url;
-  reach.value = 'open';
+  reachability.value = 'open';
   before.abort();
 }
 
@@ -64,7 +64,7 @@ export interface CallOptions {
   readonly asStranger?: boolean;
 }
 
-const WHY = {
+const UNREACHABLE_MESSAGES = {
   open: '',
   silent: 'the replica that this page asks does not answer',
   foreign: 'another cluster has the address of this page now',
@@ -73,7 +73,8 @@ const WHY = {
 /** @throws ApiError if the response is an error, or if there is no response */
 export async function call(path: string, options: CallOptions = {}): Promise<Response> {
   const { method = 'GET', body, headers = {}, signal, asStranger = false } = options;
-  if (reach.peek() !== 'open' && path !== STATUS) throw new ApiError('KVD_UNREACHABLE', WHY[reach.peek()], 0);
+  if (reachability.peek() !== 'open' && path !== STATUS)
+    throw new ApiError('KVD_UNREACHABLE', UNREACHABLE_MESSAGES[reachability.peek()], 0);
   const init: RequestInit = {
     method,
     headers: {
@@ -84,14 +85,14 @@ export async function call(path: string, options: CallOptions = {}): Promise<Res
     },
     cache: 'no-store',
   };
-  init.signal = signal === undefined ? stay.signal : AbortSignal.any([signal, stay.signal]);
+  init.signal = signal === undefined ? endpointAbort.signal : AbortSignal.any([signal, endpointAbort.signal]);
   if (body !== undefined) init.body = body instanceof Uint8Array ? body : JSON.stringify(body);
   let response: Response;
   try {
     response = await fetch(`${asked.peek()}${pathOf(path, method)}`, init);
   } catch (error) {
     if (signal?.aborted === true) throw error;
-    throw new ApiError('KVD_UNREACHABLE', WHY.silent, 0);
+    throw new ApiError('KVD_UNREACHABLE', UNREACHABLE_MESSAGES.silent, 0);
   }
   if (!response.ok) throw await errorOf(response);
   return response;
@@ -112,7 +113,7 @@ async function errorOf(response: Response): Promise<ApiError> {
 }
 
 /** Returns the message to display for any thrown value. */
-export function sentenceOf(error: unknown): string {
+export function errorMessageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 

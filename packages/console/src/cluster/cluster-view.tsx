@@ -6,7 +6,7 @@ import { LastHour } from '../hour/hour-view.js';
 import {
   Button,
   Command,
-  Curve,
+  Sparkline,
   Empty,
   Form,
   Help,
@@ -17,7 +17,7 @@ import {
   Verbatim,
 } from '../parts/basics.js';
 import { bytes, clock, count, duration, shortTime } from '../parts/format.js';
-import { useAttempt } from '../parts/hooks.js';
+import { useAsyncTask } from '../parts/hooks.js';
 import {
   askedId,
   connection,
@@ -28,12 +28,12 @@ import {
   problems,
   type Replica,
   replicas,
-  turnTo,
+  switchToMember,
   voters,
 } from '../state/cluster.js';
 import { local, processOf } from '../state/local.js';
 import { isAdmin } from '../state/session.js';
-import { BreakButtons } from './break-buttons.js';
+import { FaultButtons } from './fault-buttons.js';
 
 export function ClusterView() {
   const all = [...replicas.value.values()];
@@ -89,7 +89,7 @@ function Summary() {
           </>
         )}
       </p>
-      <Elsewhere />
+      <PartitionHint />
     </section>
   );
 }
@@ -98,7 +98,7 @@ function Summary() {
  * Offers a switch to the other replicas. A partitioned replica hears from none of its peers, even though they may be
  * healthy.
  */
-function Elsewhere() {
+function PartitionHint() {
   const others = otherMembers.value;
   const areSilent = others.every(({ id }) => replicas.value.get(id)?.silent);
   const areDown = others.every(({ id }) => processOf(id) === 'stopped');
@@ -145,9 +145,9 @@ function Findings() {
 
 /** Lets the user switch to another replica, which may have more information. */
 function OtherReplicas() {
-  const { isBusy, problem, rerun } = useAttempt();
+  const { isBusy, problem, rerun } = useAsyncTask();
   const turn = async (member: Member): Promise<void> => {
-    if (!(await turnTo(member)))
+    if (!(await switchToMember(member)))
       throw new Error(`Replica ${member.id} does not answer this page at ${member.address}.`);
   };
   return (
@@ -195,50 +195,50 @@ function ReplicaCard({ id, address, silent, heardMs, last, cpu }: Replica) {
       </header>
       <dl>
         {silent && (
-          <Fact name="last heard" help="Since then, this replica has told the others nothing.">
+          <Stat name="last heard" help="Since then, this replica has told the others nothing.">
             {heardMs === 0 ? 'not since this page was opened' : `at ${clock(heardMs)}`}
-          </Fact>
+          </Stat>
         )}
         {silent || status?.appliedThrough === undefined ? null : (
-          <Fact name="behind" help="Changes that are chosen, and that this replica has not applied yet.">
+          <Stat name="behind" help="Changes that are chosen, and that this replica has not applied yet.">
             {behind(status.appliedThrough)}
-          </Fact>
+          </Stat>
         )}
         {load === null || silent ? null : (
           <>
-            <Fact
+            <Stat
               name="disk"
               help="How long a write takes until it is safe on the disk; what kvd's files take; what is free."
             >
               {load.syncMs === 0 ? 'no writes' : `${shortTime(load.syncMs)} a write`} ·{' '}
               {bytes(load.dataBytes)} · {bytes(load.diskFreeBytes)} free
-            </Fact>
-            <Fact name="load" help="Of one processor core; memory; requests in the last second.">
-              <Curve values={cpu} top={0.2} /> {Math.round(load.cpu * 100)} % · {bytes(load.residentBytes)} ·{' '}
-              {count(Math.round(load.requestsPerSecond))}/s
-            </Fact>
+            </Stat>
+            <Stat name="load" help="Of one processor core; memory; requests in the last second.">
+              <Sparkline values={cpu} top={0.2} /> {Math.round(load.cpu * 100)} % ·{' '}
+              {bytes(load.residentBytes)} · {count(Math.round(load.requestsPerSecond))}/s
+            </Stat>
           </>
         )}
         {status?.tls !== undefined && (
-          <Fact
+          <Stat
             name="certificate"
             help="Shows clients and other replicas that this is really a replica of this cluster."
           >
             {duration(Math.max(0, Date.parse(status.tls.certExpires) - nowMs.value))} left
-          </Fact>
+          </Stat>
         )}
         {status?.version === undefined || silent ? null : (
-          <Fact name="runs for" help="Since its last start, and which version it is.">
+          <Stat name="runs for" help="Since its last start, and which version it is.">
             {duration(status.uptimeMs ?? 0)} · {status.version}
-          </Fact>
+          </Stat>
         )}
       </dl>
-      <BreakButtons id={id} />
+      <FaultButtons id={id} />
     </article>
   );
 }
 
-function Fact({ name, help, children }: { readonly name: string; readonly help: string } & Parent) {
+function Stat({ name, help, children }: { readonly name: string; readonly help: string } & Parent) {
   return (
     <div>
       <dt>
@@ -255,7 +255,7 @@ function behind(appliedThrough: number): string {
   return lag === 0 ? 'nothing' : count(lag);
 }
 
-interface Line {
+interface DrillLine {
   readonly progress?: string;
   readonly verdict?: string;
   readonly report?: Readonly<Record<string, unknown>>;
@@ -271,15 +271,15 @@ const sentenceLike = (text: string): string => `${text.slice(0, 1).toUpperCase()
 
 /** Runs a drill on a separate cluster and shows its verdict. */
 function Drills() {
-  const lines = useSignal<readonly Line[]>([]);
-  const { isBusy, problem, run, stop } = useAttempt();
+  const lines = useSignal<readonly DrillLine[]>([]);
+  const { isBusy, problem, run, stop } = useAsyncTask();
   const chosen = useSignal(0);
   const drills = local.value?.drills ?? [];
   const drill = drills[chosen.value];
   if (drill === undefined) return null;
   const play = async (signal: AbortSignal): Promise<void> => {
     lines.value = [];
-    for await (const line of jsonLines<Line>('/v1/local', {
+    for await (const line of jsonLines<DrillLine>('/v1/local', {
       method: 'POST',
       body: { drill: drill.name },
       signal,

@@ -10,16 +10,16 @@ import { rangeText } from '../state/key-range.js';
 import { route } from '../state/route.js';
 import { rangesIn } from '../state/session.js';
 import {
-  type Contest,
+  type ContendedResource,
   type Coordination,
   type Lease,
-  type MemberNote,
+  type MemberSummary,
   readCoordination,
   type Token,
 } from './coordination.js';
-import { Part, useFresh } from './part.js';
+import { Panel, usePolling } from './panel.js';
 import { Queues, QueueView } from './queue-view.js';
-import { Groups, Journals } from './shared-view.js';
+import { Groups, Journals } from './journals-and-groups.js';
 
 const LEASES_SHOWN = 100;
 const HOLDERS_SHOWN = 5;
@@ -30,7 +30,7 @@ export function CoordinationView() {
 }
 
 function Overview() {
-  const { now: all, problem } = useFresh(readCoordination);
+  const { now: all, problem } = usePolling(readCoordination);
   return (
     <>
       <h1>Who works together</h1>
@@ -39,7 +39,7 @@ function Overview() {
         <p class="help">Asking the leader…</p>
       ) : (
         <div class="coordination">
-          <Contests
+          <ContendedResources
             title="Locks"
             help="One program at a time holds a lock. The others wait in line."
             all={all.locks}
@@ -47,14 +47,14 @@ function Overview() {
             holders="share it"
             command="kvctl lock NAME -- PROGRAM"
           />
-          <Contests
+          <ContendedResources
             title="Elections"
             help="Programs that do the same job choose the one who does it. This is not about the replicas."
             all={all.elections}
             holder="leads"
             command="kvctl elect NAME VALUE -- PROGRAM"
           />
-          <Contests
+          <ContendedResources
             title="Semaphores"
             help="Only so many programs at a time hold a semaphore. The others wait in line."
             all={all.semaphores}
@@ -75,10 +75,10 @@ function Overview() {
   );
 }
 
-interface ContestsProps {
+interface ContendedResourcesProps {
   readonly title: string;
   readonly help: string;
-  readonly all: readonly Contest[];
+  readonly all: readonly ContendedResource[];
   readonly holder: string;
   /** The plural of `holder`. */
   readonly holders?: string;
@@ -89,9 +89,16 @@ function waiting(count: number): string {
   return `${plural(count, 'other')} wait${count === 1 ? 's' : ''}`;
 }
 
-function Contests({ title, help, all, holder, holders = holder, command }: ContestsProps) {
+function ContendedResources({
+  title,
+  help,
+  all,
+  holder,
+  holders = holder,
+  command,
+}: ContendedResourcesProps) {
   return (
-    <Part title={title} help={help} command={command}>
+    <Panel title={title} help={help} command={command}>
       {all.map(({ name, queue, inside, room }) => (
         <li key={name}>
           <b>{shown(name)}</b>
@@ -109,13 +116,13 @@ function Contests({ title, help, all, holder, holders = holder, command }: Conte
           <Command text={`kvctl lease revoke ${queue[0]?.lease}`} />
         </li>
       ))}
-    </Part>
+    </Panel>
   );
 }
 
 function Leases({ all }: { readonly all: readonly Lease[] }) {
   return (
-    <Part
+    <Panel
       title="Leases"
       help="Keys that live only as long as a program says that it is alive. When it falls silent, they are deleted."
       command="kvctl lease grant 60"
@@ -133,14 +140,14 @@ function Leases({ all }: { readonly all: readonly Lease[] }) {
       {all.length > LEASES_SHOWN ? (
         <li class="help">and {plural(all.length - LEASES_SHOWN, 'other')}</li>
       ) : null}
-    </Part>
+    </Panel>
   );
 }
 
 function Watchers() {
   const all = [...replicas.value.values()].filter(({ silent }) => !silent);
   return (
-    <Part
+    <Panel
       title="Watchers"
       help="Programs and pages that are told of changes as they happen."
       command="kvctl watch --prefix PREFIX"
@@ -151,7 +158,7 @@ function Watchers() {
           <span>tells {plural(last.status?.watches ?? 0, 'watcher')}</span>
         </li>
       ))}
-    </Part>
+    </Panel>
   );
 }
 
@@ -159,12 +166,12 @@ function Members({
   all,
   waiting,
 }: {
-  readonly all: readonly MemberNote[];
+  readonly all: readonly MemberSummary[];
   readonly waiting: Coordination['waiting'];
 }) {
   const known = members.value.map((member) => ({ ...member, leader: false, note: '' }));
   return (
-    <Part
+    <Panel
       title="Members"
       help="The replicas of this cluster. A voter counts when changes are chosen; a learner only has the data."
       command="kvctl member plan remove ID"
@@ -187,13 +194,13 @@ function Members({
           <Command text={`kvctl member add ${id}`} />
         </li>
       ))}
-    </Part>
+    </Panel>
   );
 }
 
 function Tokens({ isOn, all }: { readonly isOn: boolean; readonly all: readonly Token[] }) {
   return (
-    <Part
+    <Panel
       title="Tokens"
       help={
         isOn
@@ -209,16 +216,16 @@ function Tokens({ isOn, all }: { readonly isOn: boolean; readonly all: readonly 
             {rightsOf(token)}
             {token.ends === undefined ? '' : `, until ${moment(Date.parse(token.ends))}`}
           </span>
-          <Use {...token} />
+          <QuotaUsage {...token} />
           <Command text={`kvctl token revoke ${token.name}`} />
         </li>
       ))}
-    </Part>
+    </Panel>
   );
 }
 
 /** A token's storage usage, next to its quotas and rate limits. */
-function Use({ used, maxKeys, maxBytes, rate, rateBytes }: Token) {
+function QuotaUsage({ used, maxKeys, maxBytes, rate, rateBytes }: Token) {
   if (used === undefined) return null;
   const fill = Math.max(maxKeys ? used.keys / maxKeys : 0, maxBytes ? used.bytes / maxBytes : 0);
   const parts = [
@@ -235,13 +242,15 @@ function Use({ used, maxKeys, maxBytes, rate, rateBytes }: Token) {
   );
 }
 
-const DOES = { read: 'reads', write: 'changes', 'write-only': 'changes, without reading,' } as const;
+const ACCESS_VERBS = { read: 'reads', write: 'changes', 'write-only': 'changes, without reading,' } as const;
 
 function rightsOf({ admin, grants, ranges }: Token): string {
   if (admin) return 'may do everything';
   const all = [
-    ...grants.map((grant) => `${DOES[grant.access]} ${shown(bytesIn(grant, 'prefix')) || 'all keys'}`),
-    ...rangesIn(ranges).map((range) => `${DOES[range.access]} ${rangeText(range)}`),
+    ...grants.map(
+      (grant) => `${ACCESS_VERBS[grant.access]} ${shown(bytesIn(grant, 'prefix')) || 'all keys'}`,
+    ),
+    ...rangesIn(ranges).map((range) => `${ACCESS_VERBS[range.access]} ${rangeText(range)}`),
   ];
   return all.length === 0 ? 'may do nothing' : all.join(', ');
 }

@@ -6,8 +6,8 @@ import { type Bytes, bytesIn } from '../api/bytes.js';
 import { callJson, isCutOff } from '../api/call.js';
 import { allLines } from '../api/streams.js';
 import type { Auth, Grant, RangeFields } from '../api/types.js';
-import { type Inside, insideOf, roomOf } from './inside.js';
-import { readShared, type Shared } from './shared.js';
+import { type Occupancy, occupancyOf, capacityOf } from './holders.js';
+import { readSharedResources, type SharedResources } from './shared.js';
 
 /** A client that holds a lock or leads an election, or is waiting to. */
 export interface Contender {
@@ -15,7 +15,7 @@ export interface Contender {
   readonly lease: string;
 }
 
-export interface Contest extends Inside {
+export interface ContendedResource extends Occupancy {
   readonly name: Bytes;
   /** The holders, followed by the waiters in queue order. */
   readonly queue: readonly Contender[];
@@ -27,7 +27,7 @@ export interface Lease {
   readonly remainingMs: number;
 }
 
-export interface MemberNote {
+export interface MemberSummary {
   readonly id: number;
   readonly role: string;
   readonly leader: boolean;
@@ -49,12 +49,12 @@ export interface Token {
   readonly used?: { readonly keys: number; readonly bytes: number };
 }
 
-export interface Coordination extends Shared {
-  readonly locks: readonly Contest[];
-  readonly elections: readonly Contest[];
-  readonly semaphores: readonly Contest[];
+export interface Coordination extends SharedResources {
+  readonly locks: readonly ContendedResource[];
+  readonly elections: readonly ContendedResource[];
+  readonly semaphores: readonly ContendedResource[];
   readonly leases: readonly Lease[];
-  readonly members: readonly MemberNote[];
+  readonly members: readonly MemberSummary[];
   readonly waiting: readonly { readonly id: number; readonly address: string }[];
   readonly auth: Auth & { readonly tokens: readonly Token[] };
 }
@@ -64,10 +64,10 @@ const SHOWN_MAX = 1_000;
 export async function readCoordination(signal: AbortSignal): Promise<Coordination> {
   const options = { signal };
   const [locks, elections, semaphores, shared, leases, { members, waiting }, auth] = await Promise.all([
-    contests('kvd/lock/', signal),
-    contests('kvd/election/', signal),
-    contests('kvd/semaphore/', signal),
-    readShared(signal),
+    readContendedResources('kvd/lock/', signal),
+    readContendedResources('kvd/election/', signal),
+    readContendedResources('kvd/semaphore/', signal),
+    readSharedResources(signal),
     allLines<Lease>('/v1/leases', options),
     readMembers(signal),
     callJson<Coordination['auth']>('/v1/auth?tokens=true', options),
@@ -81,42 +81,42 @@ function readMembers(signal: AbortSignal): Promise<Pick<Coordination, 'members' 
   return Promise.resolve({ members: [], waiting: [] });
 }
 
-interface Place extends Contender {
+interface ContenderEntry extends Contender {
   readonly key: Bytes;
   readonly since: number;
 }
 
 /**
  * The suffix of the marker key stored next to the key of a contender that requests a lock in shared mode
- * (packages/client/src/ownership/queue.ts).
+ * (packages/client/src/ownership/wait-queue.ts).
  */
-const SHARED = '-shared';
+const SHARED_SUFFIX = '-shared';
 
 /** Reads the contenders. Each has a key `PREFIX NAME / LEASE`, and the oldest keys belong to the holders. */
-async function contests(prefix: Bytes, signal: AbortSignal): Promise<Contest[]> {
+async function readContendedResources(prefix: Bytes, signal: AbortSignal): Promise<ContendedResource[]> {
   const entries = await allLines<{ readonly createRevision: number; readonly lease?: string }>(
     `/v1/kv?prefix=${prefix}&limit=${SHOWN_MAX}`,
     { signal },
   );
-  const byName = new Map<Bytes, Place[]>();
+  const byName = new Map<Bytes, ContenderEntry[]>();
   const sharing = new Set<Bytes>();
   for (const entry of entries) {
     const key = bytesIn(entry, 'key');
-    if (key.endsWith(SHARED)) {
-      sharing.add(key.slice(0, -SHARED.length));
+    if (key.endsWith(SHARED_SUFFIX)) {
+      sharing.add(key.slice(0, -SHARED_SUFFIX.length));
       continue;
     }
     const name = key.slice(prefix.length, key.lastIndexOf('/'));
-    const place = {
+    const contender = {
       key,
       value: bytesIn(entry, 'value'),
       lease: entry.lease ?? '',
       since: entry.createRevision,
     };
-    byName.set(name, [...(byName.get(name) ?? []), place]);
+    byName.set(name, [...(byName.get(name) ?? []), contender]);
   }
-  return [...byName].map(([name, places]) => {
-    const queue = places.sort((a, b) => a.since - b.since);
-    return { name, queue, ...insideOf(queue.map(({ key }) => roomOf(key, sharing.has(key)))) };
+  return [...byName].map(([name, contenders]) => {
+    const queue = contenders.sort((a, b) => a.since - b.since);
+    return { name, queue, ...occupancyOf(queue.map(({ key }) => capacityOf(key, sharing.has(key)))) };
   });
 }

@@ -3,28 +3,28 @@ import { type Bytes, encoded } from '../api/bytes.js';
 import { callJson } from '../api/call.js';
 
 /** Maps each job state to the key prefix that holds one key for each job in that state. */
-const FOLDERS = {
+const STATE_PREFIXES = {
   waiting: 'ready',
   delayed: 'later',
   running: 'running',
   failed: 'failed',
   done: 'done',
 } as const;
-export type State = keyof typeof FOLDERS;
-export const STATES = Object.keys(FOLDERS) as readonly State[];
+export type JobState = keyof typeof STATE_PREFIXES;
+export const STATES = Object.keys(STATE_PREFIXES) as readonly JobState[];
 
-export interface QueueNote {
+export interface QueueSummary {
   readonly name: Bytes;
   readonly counts: Readonly<Record<string, number>>;
   readonly isPaused: boolean;
 }
 
-export async function readQueue(name: Bytes, signal: AbortSignal): Promise<QueueNote> {
+export async function readQueue(name: Bytes, signal: AbortSignal): Promise<QueueSummary> {
   const keysBelow = async (folder: string): Promise<number> => {
     const path = `/v1/kv?prefix=kvd/queue/${encoded(name)}/${folder}&count_only`;
     return (await callJson<{ readonly count: number }>(path, { signal })).count;
   };
-  const counts = STATES.map(async (state) => [state, await keysBelow(`${FOLDERS[state]}/`)] as const);
+  const counts = STATES.map(async (state) => [state, await keysBelow(`${STATE_PREFIXES[state]}/`)] as const);
   return {
     name,
     counts: Object.fromEntries(await Promise.all(counts)),

@@ -4,13 +4,13 @@
  */
 import { useSignal } from '@preact/signals';
 import { type Bytes, bytesOf, encoded, shown } from '../api/bytes.js';
-import { call, sentenceOf } from '../api/call.js';
+import { call, errorMessageOf } from '../api/call.js';
 import { Command, Empty, Problem } from '../parts/basics.js';
 import { shellWord } from '../parts/command-text.js';
 import { count, duration, moment } from '../parts/format.js';
 import { hrefOf } from '../state/route.js';
-import { Part, useFresh } from './part.js';
-import { type QueueNote, readQueue, type State, STATES } from './queue-counts.js';
+import { Panel, usePolling } from './panel.js';
+import { type QueueSummary, readQueue, type JobState, STATES } from './queue-counts.js';
 
 const JOBS_SHOWN = 50;
 /** How many characters of job data and errors are shown while collapsed. */
@@ -47,11 +47,11 @@ async function exactLines<T>(path: string, signal: AbortSignal): Promise<T[]> {
   return JSON.parse(`[${lines.replace(/\n(?=.)/g, ',')}]`, keep);
 }
 
-const hrefOfQueue = (queue: Bytes, state?: State): string => hrefOf('coordination', { queue, state });
+const hrefOfQueue = (queue: Bytes, state?: JobState): string => hrefOf('coordination', { queue, state });
 
-export function Queues({ all }: { readonly all: readonly QueueNote[] }) {
+export function Queues({ all }: { readonly all: readonly QueueSummary[] }) {
   return (
-    <Part
+    <Panel
       title="Queues"
       help="Jobs that programs do. Each is finished once, and tried again when it fails."
       command="kvctl queue add NAME DATA"
@@ -67,7 +67,7 @@ export function Queues({ all }: { readonly all: readonly QueueNote[] }) {
           </span>
         </li>
       ))}
-    </Part>
+    </Panel>
   );
 }
 
@@ -83,7 +83,7 @@ export function QueueView({
   const most = useSignal(JOBS_SHOWN);
   const changes = useSignal(0);
   const refusal = useSignal('');
-  const { now, problem } = useFresh(
+  const { now, problem } = usePolling(
     async (signal) => {
       const [queue, jobs, [schedules = []]] = await Promise.all([
         readQueue(name, signal),
@@ -99,7 +99,7 @@ export function QueueView({
   const button = (text: string, label: string, method: 'POST' | 'DELETE', to: string) => {
     const send = async (): Promise<void> => {
       if (method === 'DELETE' && !confirm(`${label}?`)) return;
-      refusal.value = await call(to, { method }).then(() => '', sentenceOf);
+      refusal.value = await call(to, { method }).then(() => '', errorMessageOf);
       changes.value += 1;
     };
     return (
@@ -154,7 +154,7 @@ export function QueueView({
           return (
             <li key={job.id}>
               <b>{id}</b>
-              <small class="help">{courseOf(job, state)}</small>
+              <small class="help">{jobSummaryOf(job, state)}</small>
               {state === 'failed' ? button('Retry', `Retry ${id}`, 'POST', `${to}/retry`) : null}
               {button(remove, `${remove} ${id}`, 'DELETE', to)}
               <Field name="data" value={job.data} />
@@ -176,10 +176,10 @@ export function QueueView({
 }
 
 /** `1 of 3 attempts, added 12:00:01, began 12:00:02` */
-function courseOf({ attempt, attempts, addedMs, startMs, endMs }: Job, state: State): string {
+function jobSummaryOf({ attempt, attempts, addedMs, startMs, endMs }: Job, state: JobState): string {
   const times = { added: addedMs, [state === 'delayed' ? 'begins' : 'began']: startMs, ended: endMs };
-  const told = Object.entries(times).map(([what, ms]) => (ms ? `, ${what} ${moment(ms)}` : ''));
-  return `${attempt} of ${attempts} attempts${told.join('')}`;
+  const timestamps = Object.entries(times).map(([what, ms]) => (ms ? `, ${what} ${moment(ms)}` : ''));
+  return `${attempt} of ${attempts} attempts${timestamps.join('')}`;
 }
 
 /** Shows one field of a job. Long values are collapsed to their beginning. */

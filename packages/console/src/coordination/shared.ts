@@ -1,22 +1,22 @@
 /** Reads the data structures that are stored in the system keyspace (kvd/): journals, queues and groups. */
 import { type Bytes, bytesIn } from '../api/bytes.js';
 import { allLines } from '../api/streams.js';
-import { type QueueNote, readQueue } from './queue-counts.js';
+import { type QueueSummary, readQueue } from './queue-counts.js';
 
-export interface JournalNote {
+export interface JournalSummary {
   readonly name: string;
   readonly last: number;
 }
 
-export interface GroupNote {
+export interface GroupSummary {
   readonly name: Bytes;
   readonly members: readonly Bytes[];
 }
 
-export interface Shared {
-  readonly journals: readonly JournalNote[];
-  readonly queues: readonly QueueNote[];
-  readonly groups: readonly GroupNote[];
+export interface SharedResources {
+  readonly journals: readonly JournalSummary[];
+  readonly queues: readonly QueueSummary[];
+  readonly groups: readonly GroupSummary[];
 }
 
 const QUEUES = 'kvd/queue/';
@@ -25,10 +25,10 @@ const QUEUE_NAME_BYTES_MAX = 256;
 const SHOWN_MAX = 50;
 const MEMBERS_MAX = 1_000;
 
-export async function readShared(signal: AbortSignal): Promise<Shared> {
+export async function readSharedResources(signal: AbortSignal): Promise<SharedResources> {
   const options = { signal };
   const [journals, queues, members] = await Promise.all([
-    allLines<JournalNote>('/v1/journals', options),
+    allLines<JournalSummary>('/v1/journals', options),
     allLines<object>(`/v1/folders?prefix=${QUEUES}&limit=${SHOWN_MAX}`, options),
     allLines<object>(`/v1/kv?prefix=${GROUPS}&limit=${MEMBERS_MAX}`, options),
   ]);
@@ -43,7 +43,7 @@ export async function readShared(signal: AbortSignal): Promise<Shared> {
   };
 }
 
-function groupsOf(entries: readonly object[]): GroupNote[] {
+function groupsOf(entries: readonly object[]): GroupSummary[] {
   const byName = new Map<Bytes, Bytes[]>();
   for (const entry of entries) {
     const key = bytesIn(entry, 'key');
@@ -53,7 +53,7 @@ function groupsOf(entries: readonly object[]): GroupNote[] {
   return [...byName].map(([name, members]) => ({ name, members }));
 }
 
-const MADE_OF_KEYS: readonly (readonly [Bytes, string])[] = [
+const SYSTEM_PREFIXES: readonly (readonly [Bytes, string])[] = [
   ['kvd/lock/', 'a lock'],
   ['kvd/election/', 'an election'],
   ['kvd/journal/', 'a journal'],
@@ -68,5 +68,5 @@ const MADE_OF_KEYS: readonly (readonly [Bytes, string])[] = [
  * for an ordinary key.
  */
 export function ownerOf(key: Bytes): string {
-  return MADE_OF_KEYS.find(([prefix]) => key.startsWith(prefix))?.[1] ?? '';
+  return SYSTEM_PREFIXES.find(([prefix]) => key.startsWith(prefix))?.[1] ?? '';
 }

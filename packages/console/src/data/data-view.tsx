@@ -2,12 +2,12 @@
 import { useSignal } from '@preact/signals';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
 import { type Bytes, bytesOf, shown } from '../api/bytes.js';
-import { asked, isCutOff, reach } from '../api/call.js';
+import { asked, isCutOff, reachability } from '../api/call.js';
 import { Empty, Field, Form, Help, type Parent, Problem, SideTitle } from '../parts/basics.js';
 import { useUntilAborted } from '../parts/hooks.js';
 import { connection } from '../state/cluster.js';
 import { folderOf, onlyKeyOf, rangeText } from '../state/key-range.js';
-import { go, hasMoved, hrefOf, route, wasOf } from '../state/route.js';
+import { go, hasNavigated, hrefOf, route, wasOf } from '../state/route.js';
 import {
   mayBrowse,
   mayRead,
@@ -17,7 +17,7 @@ import {
   readableIn,
   readableRanges,
 } from '../state/session.js';
-import { type FolderSide, followChanges, FOLLOWED_MAX, onChanges } from './entry.js';
+import { type FolderSide, followChanges, WATCHES_MAX, onChanges } from './entry.js';
 import { FolderList, FolderRows, type FolderRowsProps } from './folder-rows.js';
 import { HistoryView } from './history-view.js';
 import { KeyView } from './key-view.js';
@@ -38,7 +38,7 @@ export function DataView() {
       </section>
     );
   if (at === undefined || !mayBrowse(at) || (key !== undefined && !mayReadKey(key)))
-    return <Starts prefixes={starts} refused={key ?? at} />;
+    return <ReadableRoots prefixes={starts} refused={key ?? at} />;
   const side = query.get('show') ?? (key === undefined ? '' : 'key');
   const then = Number(query.get('was') ?? 0);
   const back = hrefOf('data', { at, was: wasOf(then) });
@@ -82,7 +82,7 @@ function Details({ isOpen, back, children }: DetailsProps) {
       // Moves the focus here if it was in the list and the list is now hidden.
       const { activeElement } = document;
       const isLost = activeElement === document.body || activeElement?.checkVisibility() === false;
-      if (isLost && hasMoved.value) place.current?.focus();
+      if (isLost && hasNavigated.value) place.current?.focus();
       const onKey = ({ key, target }: KeyboardEvent): void => {
         const isTyping = target instanceof Element && target.closest('form') !== null;
         if (key === 'Escape' && !isTyping) location.hash = back;
@@ -98,7 +98,7 @@ function Details({ isOpen, back, children }: DetailsProps) {
   );
 }
 
-interface StartsProps {
+interface ReadableRootsProps {
   readonly prefixes: readonly Bytes[];
   /** The requested key or prefix, which the token may not read. Undefined if none was requested. */
   readonly refused: Bytes | undefined;
@@ -108,7 +108,7 @@ interface StartsProps {
  * Lists the prefixes and ranges that the token may read. It may have permission for several prefixes but for none of
  * their parents.
  */
-function Starts({ prefixes, refused }: StartsProps) {
+function ReadableRoots({ prefixes, refused }: ReadableRootsProps) {
   return (
     <section class="starts">
       <h1>What you may read</h1>
@@ -140,11 +140,11 @@ function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list' | 'filter'>) 
   const filter = useSignal('');
   const prefix = at + bytesOf(filter.value);
   const list = useMemo(() => new FolderList(at, prefix === at ? spans : readableIn(prefix), then), [prefix]);
-  const isFollowed = then === 0 && spans.length <= FOLLOWED_MAX;
+  const isFollowed = then === 0 && spans.length <= WATCHES_MAX;
   const isFlood = useSignal(false);
   const isStale = isCutOff.value;
   const source = asked.value;
-  const isReached = reach.value === 'open';
+  const isReached = reachability.value === 'open';
   useEffect(() => void list.reload(), [isStale, source, list]);
   useEffect(() => {
     if (isReached && list.problem.peek() !== '') void list.reload();
@@ -168,7 +168,7 @@ function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list' | 'filter'>) 
   );
   return (
     <section class="folder" aria-label="Folder">
-      <Path at={at} />
+      <Breadcrumbs at={at} />
       {then === 0 ? (
         <FolderActions at={at} />
       ) : (
@@ -189,7 +189,7 @@ function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list' | 'filter'>) 
 }
 
 /** Links to the parent folders, back to the prefix where the user's read permission begins. */
-function Path({ at }: { readonly at: Bytes }) {
+function Breadcrumbs({ at }: { readonly at: Bytes }) {
   const start = readable.value.find((prefix) => at.startsWith(prefix)) ?? '';
   const rest = at.slice(start.length);
   const parts = rest.match(/[^/]*\/|[^/]+$/g) ?? [];

@@ -6,14 +6,14 @@ import { type Signal, useSignal } from '@preact/signals';
 import { applyPatch, diffLines, structuredPatch } from 'diff';
 import { useEffect, useMemo } from 'preact/hooks';
 import { type Bytes, bytesOf, encoded, fromArray, isText, textOf, toArray } from '../api/bytes.js';
-import { author, call, isRefusal, sentenceOf } from '../api/call.js';
+import { author, call, isRefusal, errorMessageOf } from '../api/call.js';
 import { ownerOf } from '../coordination/shared.js';
 import { Button, Field, Form, Help, Problem, Verbatim } from '../parts/basics.js';
 import { bytes as size } from '../parts/format.js';
-import { setting, useAttempt } from '../parts/hooks.js';
+import { setting, useAsyncTask } from '../parts/hooks.js';
 import { tokenName } from '../state/session.js';
 import type { Entry } from './entry.js';
-import { editable, laidOut, whyNoJson } from './json-text.js';
+import { editable, prettyPrint, jsonSyntaxError } from './json-text.js';
 
 interface EditFormProps {
   readonly name: Bytes;
@@ -32,8 +32,8 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
   const form = useMemo(() => editable(stored), [stored]);
   const text = useSignal(draft?.text ?? form.text);
   const reason = useSignal(draft?.reason ?? '');
-  const { problem, rerun } = useAttempt((error) => {
-    if (!isRefusal(error, 'KVD_CONDITION_FALSE')) return sentenceOf(error);
+  const { problem, rerun } = useAsyncTask((error) => {
+    if (!isRefusal(error, 'KVD_CONDITION_FALSE')) return errorMessageOf(error);
     onBehind();
     return '';
   });
@@ -42,11 +42,11 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
   const file = useSignal<Bytes | null>(null);
   const isBinary = seen.value !== null && !isText(seen.value.value);
   const isOutdated = entry?.modRevision !== seen.value?.modRevision;
-  const guard = seen.value === null ? 'if_absent' : `if_revision=${seen.value.modRevision}`;
+  const precondition = seen.value === null ? 'if_absent' : `if_revision=${seen.value.modRevision}`;
   // Both are slow for a large value, so they are computed only in the review step, not while the user types.
   const edited = isReviewing.value ? bytesOf(form.save(text.value)) : '';
   const value = isBinary ? (file.value ?? seen.value?.value ?? '') : edited;
-  const broken = isReviewing.value ? whyNoJson(stored, text.value) : '';
+  const broken = isReviewing.value ? jsonSyntaxError(stored, text.value) : '';
   const theirs = isOutdated && !isBinary ? editable(textOf(entry?.value ?? '') ?? '').text : '';
   const merge = (): void => {
     const patch = structuredPatch('', '', form.text, text.value, '', '', { context: 1 });
@@ -65,7 +65,7 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
   };
   const send = async (method: 'PUT' | 'DELETE'): Promise<void> => {
     const headers = { 'Kvd-Reason': bytesOf(reason.value) };
-    const path = `/v1/kv?key=${encoded(name)}&${guard}`;
+    const path = `/v1/kv?key=${encoded(name)}&${precondition}`;
     if (method === 'DELETE') await call(path, { method, headers });
     else
       await call(`${path}${seen.value === null ? '' : '&keep_lease'}`, {
@@ -172,7 +172,7 @@ function Editor({ text }: { readonly text: Signal<string> }) {
     () => text.peek().match(new RegExp(`[^]{1,${PART_LENGTH}}.{0,1000}\\n?`, 'gu')) ?? [''],
     [],
   );
-  const place = useSignal(0);
+  const partIndex = useSignal(0);
   const find = (words: string): number =>
     Math.max(
       0,
@@ -188,9 +188,9 @@ function Editor({ text }: { readonly text: Signal<string> }) {
               type="number"
               min={1}
               max={parts.length}
-              value={place.value + 1}
+              value={partIndex.value + 1}
               onChange={({ currentTarget: { value } }) =>
-                (place.value = Math.min(parts.length, Math.max(1, Math.floor(Number(value)))) - 1)
+                (partIndex.value = Math.min(parts.length, Math.max(1, Math.floor(Number(value)))) - 1)
               }
             />{' '}
             of {parts.length}
@@ -199,17 +199,17 @@ function Editor({ text }: { readonly text: Signal<string> }) {
             type="search"
             aria-label="Go to the part with"
             placeholder="Go to the part with…"
-            onInput={({ currentTarget }) => (place.value = find(currentTarget.value))}
+            onInput={({ currentTarget }) => (partIndex.value = find(currentTarget.value))}
           />
         </div>
       )}
       <textarea
         aria-label="Value"
-        rows={Math.min(24, (parts[place.value] ?? '').split('\n').length + 3)}
+        rows={Math.min(24, (parts[partIndex.value] ?? '').split('\n').length + 3)}
         spellcheck={false}
-        value={parts[place.value]}
+        value={parts[partIndex.value]}
         onInput={({ currentTarget }) => {
-          parts[place.value] = currentTarget.value;
+          parts[partIndex.value] = currentTarget.value;
           text.value = parts.join('');
         }}
       />
@@ -228,7 +228,7 @@ export interface Draft {
 
 const drafts = new Map<Bytes, Draft>();
 
-const ask = (event: BeforeUnloadEvent): void => event.preventDefault();
+const confirmUnload = (event: BeforeUnloadEvent): void => event.preventDefault();
 
 export function draftOf(key: Bytes): Draft | undefined {
   return drafts.get(key);
@@ -241,8 +241,8 @@ export function draftOf(key: Bytes): Draft | undefined {
 function keepDraft(key: Bytes, draft: Draft | null): void {
   if (draft === null) drafts.delete(key);
   else drafts.set(key, draft);
-  removeEventListener('beforeunload', ask);
-  if (drafts.size > 0) addEventListener('beforeunload', ask);
+  removeEventListener('beforeunload', confirmUnload);
+  if (drafts.size > 0) addEventListener('beforeunload', confirmUnload);
 }
 
 /** Input fields for the author of a change and its reason, which the history records. */
@@ -266,7 +266,7 @@ export function NoteFields({ reason }: { readonly reason: Signal<string> }) {
 /** The time limit for computing a diff. */
 const COMPARE_MS = 1_000;
 /** The number of unchanged context lines shown around a change. */
-const AROUND = 3;
+const CONTEXT_LINES = 3;
 /** For a change with more lines than this, only the beginning and the end are shown. */
 const CHANGED_MAX = 2_000;
 
@@ -295,8 +295,12 @@ export function Difference({
         const [kind, mark] = added ? ['added', '+ '] : removed ? ['removed', '- '] : ['', '  '];
         const lines = value.replace(/\n$/, '').split('\n');
         const shown =
-          lines.length > (kind === '' ? 2 * AROUND + 1 : CHANGED_MAX)
-            ? [...lines.slice(0, AROUND), `… ${lines.length - 2 * AROUND} lines …`, ...lines.slice(-AROUND)]
+          lines.length > (kind === '' ? 2 * CONTEXT_LINES + 1 : CHANGED_MAX)
+            ? [
+                ...lines.slice(0, CONTEXT_LINES),
+                `… ${lines.length - 2 * CONTEXT_LINES} lines …`,
+                ...lines.slice(-CONTEXT_LINES),
+              ]
             : lines;
         return (
           <span key={i} class={kind}>
@@ -313,6 +317,6 @@ function linesOf(value: Bytes | null): string | null {
   if (value === null || value === '') return '';
   const text = textOf(value);
   if (text === null) return null;
-  const lines = laidOut(text) ?? text;
+  const lines = prettyPrint(text) ?? text;
   return lines.endsWith('\n') ? lines : `${lines}\n`;
 }

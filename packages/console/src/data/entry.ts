@@ -3,7 +3,7 @@ import type { Signal } from '@preact/signals';
 import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
 import { isAborted } from '../api/call.js';
 import { allLines, serverEvents } from '../api/streams.js';
-import { whileSeen } from '../parts/visible.js';
+import { whileVisible } from '../parts/visible.js';
 import { sleep } from '../state/cluster.js';
 import type { Span } from '../state/key-range.js';
 
@@ -42,7 +42,7 @@ export interface Change {
 
 /** Users cannot read changes any faster, and showing more would put needless load on the replica. */
 const PER_SECOND_MAX = 300;
-const REST_MS = 10_000;
+const FLOOD_PAUSE_MS = 10_000;
 const RETRY_MS = 1_000;
 
 /** Receives a change, or null if changes were missed and the folder must be reloaded. */
@@ -57,7 +57,7 @@ export function onChanges(listener: Listener): () => void {
 }
 
 /** A browser opens only six connections to a replica. */
-export const FOLLOWED_MAX = 3;
+export const WATCHES_MAX = 3;
 
 /** @param isFlood set while there are too many changes to show individually. The watch resumes after a pause */
 export function followChanges(span: Span, stop: AbortSignal, isFlood: Signal<boolean>): Promise<void> {
@@ -67,7 +67,7 @@ export function followChanges(span: Span, stop: AbortSignal, isFlood: Signal<boo
     if (!isFirst) for (const listener of listeners) listener(null);
     isFirst = false;
   };
-  return whileSeen(stop, (signal) => watch(span, signal, onOpen, isFlood));
+  return whileVisible(stop, (signal) => watch(span, signal, onOpen, isFlood));
 }
 
 async function watch(
@@ -101,7 +101,7 @@ async function watch(
       if (signal.aborted) return;
       if (isAborted(error)) {
         isFlood.value = true;
-        await sleep(REST_MS);
+        await sleep(FLOOD_PAUSE_MS);
       }
     } finally {
       clearInterval(second);

@@ -5,22 +5,22 @@
 import { type Signal, signal, useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
 import { type Bytes, bytesIn, bytesOf, encoded, shown } from '../api/bytes.js';
-import { sentenceOf } from '../api/call.js';
+import { errorMessageOf } from '../api/call.js';
 import { allLines } from '../api/streams.js';
 import { Empty, Field, Form, Problem } from '../parts/basics.js';
 import { bytes, count } from '../parts/format.js';
 import { useUntilAborted } from '../parts/hooks.js';
 import { sleep } from '../state/cluster.js';
 import { type Span, spanOf } from '../state/key-range.js';
-import { go, hasMoved, hrefOf, wasOf } from '../state/route.js';
+import { go, hasNavigated, hrefOf, wasOf } from '../state/route.js';
 import { atRevision, readEntry } from './entry.js';
 
-const ROW = 32;
-const AROUND = 12;
+const ROW_HEIGHT = 32;
+const OVERSCAN_ROWS = 12;
 /** The next page is requested when this many rows are left. */
-const AHEAD = 400;
+const PREFETCH_ROWS = 400;
 const FRESH_MS = 3_000;
-const REST_MS = 300;
+const DEBOUNCE_MS = 300;
 
 export interface FolderRowsProps {
   readonly list: FolderList;
@@ -48,14 +48,14 @@ export function FolderRows({ list, filter, at, chosen, then }: FolderRowsProps) 
   // Opening a folder removes the old rows, and the focus is lost with them.
   const isRead = list.version.value > 0;
   useEffect(() => {
-    const isLost = document.activeElement === document.body && hasMoved.value;
+    const isLost = document.activeElement === document.body && hasNavigated.value;
     if (isRead && isLost) (place.current?.querySelector('a') ?? place.current)?.focus();
   }, [isRead]);
   // Reading `version` subscribes this component, so it renders again when the rows change.
   const isEmpty = isRead && list.isComplete.value && list.rows.length === 0;
-  const first = Math.max(0, Math.floor(top.value / ROW) - AROUND);
-  const last = Math.ceil((top.value + height.value) / ROW) + AROUND;
-  if (last + AHEAD > list.rows.length && !list.isComplete.value && list.problem.value === '')
+  const first = Math.max(0, Math.floor(top.value / ROW_HEIGHT) - OVERSCAN_ROWS);
+  const last = Math.ceil((top.value + height.value) / ROW_HEIGHT) + OVERSCAN_ROWS;
+  if (last + PREFETCH_ROWS > list.rows.length && !list.isComplete.value && list.problem.value === '')
     void list.more();
   const inView = list.rows.slice(first, last);
   const details = useDetails(list, inView);
@@ -89,12 +89,12 @@ export function FolderRows({ list, filter, at, chosen, then }: FolderRowsProps) 
             )}
           </Empty>
         )}
-        <ul style={{ height: `${list.rows.length * ROW}px` }}>
+        <ul style={{ height: `${list.rows.length * ROW_HEIGHT}px` }}>
           {inView.map(({ name, isFolder, revision, changedAt }, i) => (
             <li
               key={name}
               class={`${isFolder ? 'is-folder' : ''} ${Date.now() - changedAt < FRESH_MS ? 'fresh' : ''}`}
-              style={{ top: `${(first + i) * ROW}px` }}
+              style={{ top: `${(first + i) * ROW_HEIGHT}px` }}
             >
               <a
                 href={hrefOf('data', {
@@ -134,7 +134,7 @@ function useDetails(
   const [from, last] = [names[0], names.at(-1) ?? ''];
   useUntilAborted(
     async (signal) => {
-      await sleep(REST_MS);
+      await sleep(DEBOUNCE_MS);
       if (from === undefined || signal.aborted) return;
       const path = `/v1/folders?details&prefix=${encoded(prefix)}&from=${encoded(from)}&to=${encoded(`${last}\0`)}`;
       // The list is still correct without the details: a replica of an older release does not provide them, and a token
@@ -202,7 +202,7 @@ export class FolderList {
   /** The first key of the next page. Empty if nothing has been read yet, null if everything has been loaded. */
   #next: Bytes | null = '';
   /** The index of the span being read. */
-  #place = 0;
+  #spanIndex = 0;
   #loading: Promise<void> | null = null;
   readonly #stop = new AbortController();
   #round = new AbortController();
@@ -247,12 +247,12 @@ export class FolderList {
   async #load(from: Bytes): Promise<boolean> {
     try {
       const first = Math.min(Math.max(FIRST_PAGE, this.rows.length), RELOADED_MAX);
-      if (from === '') this.#place = 0;
-      const lines = await this.#ask(from, from === '' ? first : PAGE);
+      if (from === '') this.#spanIndex = 0;
+      const lines = await this.#fetchPage(from, from === '' ? first : PAGE);
       if (from === '') this.rows.length = 0;
       const more = lines.find((line) => 'more' in line);
-      if (more === undefined) this.#place += 1;
-      this.#next = more === undefined ? (this.spans[this.#place]?.from ?? null) : bytesIn(more, 'next');
+      if (more === undefined) this.#spanIndex += 1;
+      this.#next = more === undefined ? (this.spans[this.#spanIndex]?.from ?? null) : bytesIn(more, 'next');
       for (const line of lines) {
         const row = rowOf(line);
         // A folder may be in several spans.
@@ -262,13 +262,13 @@ export class FolderList {
       this.problem.value = '';
       return true;
     } catch (error) {
-      if (!this.#round.signal.aborted) this.problem.value = sentenceOf(error);
+      if (!this.#round.signal.aborted) this.problem.value = errorMessageOf(error);
       return false;
     }
   }
 
-  #ask(from: Bytes, limit: number): Promise<object[]> {
-    const { from: start = '', to = '' } = this.spans[this.#place] ?? {};
+  #fetchPage(from: Bytes, limit: number): Promise<object[]> {
+    const { from: start = '', to = '' } = this.spans[this.#spanIndex] ?? {};
     // A replica of an older release does not accept the `to` parameter.
     const end = to === spanOf(this.prefix).to ? '' : `&to=${encoded(to)}`;
     const at = `&from=${encoded(from === '' ? start : from)}${end}`;
@@ -285,7 +285,7 @@ export class FolderList {
     // This row was not loaded yet, and will come with the next page.
     if (this.#next !== null && this.#next !== '' && name >= this.#next) return;
     const stays = isThere || (isFolder && (await hasKeys(name)));
-    const place = this.#placeOf(name);
+    const place = this.#indexOf(name);
     const isKnown = this.rows[place]?.name === name;
     const rows = stays ? [{ name, isFolder, revision, changedAt: Date.now() }] : [];
     this.rows.splice(place, isKnown ? 1 : 0, ...rows);
@@ -293,7 +293,7 @@ export class FolderList {
   }
 
   /** Returns the index of the name, or its insertion point. */
-  #placeOf(name: Bytes): number {
+  #indexOf(name: Bytes): number {
     let low = 0;
     let high = this.rows.length;
     while (low < high) {

@@ -5,11 +5,11 @@ import { historySentence } from '@kvd/health';
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { bytesField, bytesIn, bytesOf, shown } from '../api/bytes.js';
-import { asked, isCutOff, isRefusal, sentenceOf } from '../api/call.js';
+import { asked, isCutOff, isRefusal, errorMessageOf } from '../api/call.js';
 import { allLines } from '../api/streams.js';
 import { Button, Empty, Form, Help, Problem, Select, SideTitle } from '../parts/basics.js';
 import { moment, plural } from '../parts/format.js';
-import { setting, useAttempt } from '../parts/hooks.js';
+import { setting, useAsyncTask } from '../parts/hooks.js';
 import { askedId, replicas } from '../state/cluster.js';
 import { hrefOf, hrefOfKey } from '../state/route.js';
 import { mayWrite } from '../state/session.js';
@@ -18,18 +18,18 @@ import type { FolderSide } from './entry.js';
 import {
   type Action,
   actionOf,
-  ANYTHING,
-  type Done,
-  isWanted,
+  NO_FILTER,
+  type HistoryRevision,
+  matchesFilter,
   type Range,
-  rangesAround,
+  enclosingRanges,
   readHistory,
-  type Wanted,
+  type HistoryCriteria,
 } from './history.js';
 
 const PAGE = 50;
 /** How many revisions are scanned before the user has to request more. */
-const LOOKED_MAX = 2_000;
+const SCANNED_REVISIONS_MAX = 2_000;
 /** Events of one revision that the list shows. */
 const EVENTS_SHOWN = 5;
 
@@ -42,7 +42,7 @@ export function HistoryView({ at, back, isOfDeleted }: FolderSide & { readonly i
       </SideTitle>
       <HistoryList
         range={{ by: 'prefix', name: at }}
-        first={isOfDeleted ? { ...ANYTHING, action: 'deleted' } : ANYTHING}
+        first={isOfDeleted ? { ...NO_FILTER, action: 'deleted' } : NO_FILTER}
       />
     </article>
   );
@@ -53,24 +53,24 @@ interface HistoryListProps {
   /** Changes whenever there may be new revisions. */
   readonly version?: number;
   /** The initial filter. */
-  readonly first?: Wanted;
+  readonly first?: HistoryCriteria;
 }
 
-export function HistoryList({ range, version = 0, first = ANYTHING }: HistoryListProps) {
-  const found = useSignal<readonly Done[] | null>(null);
+export function HistoryList({ range, version = 0, first = NO_FILTER }: HistoryListProps) {
+  const found = useSignal<readonly HistoryRevision[] | null>(null);
   /** The revision at which to continue reading, or 0 if there is nothing older. */
   const next = useSignal(0);
   const wanted = useSignal(first);
   const restores = useSignal(0);
-  const { isBusy, problem, rerun } = useAttempt();
-  const read = (from: number, known: readonly Done[], enough: number): void =>
+  const { isBusy, problem, rerun } = useAsyncTask();
+  const read = (from: number, known: readonly HistoryRevision[], enough: number): void =>
     rerun(async (signal) => {
       const filter = wanted.peek();
       let all = known;
       let place = from;
-      for (let looked = 0; looked < LOOKED_MAX; looked += PAGE) {
+      for (let looked = 0; looked < SCANNED_REVISIONS_MAX; looked += PAGE) {
         const part = await readHistory(range, place, PAGE, signal);
-        all = [...all, ...part.filter((done) => isWanted(done, filter))];
+        all = [...all, ...part.filter((done) => matchesFilter(done, filter))];
         const oldest = part[PAGE - 1];
         place = oldest === undefined || oldest.atMs < filter.fromMs ? 0 : oldest.revision - 1;
         if (place === 0 || all.length >= enough) break;
@@ -86,7 +86,7 @@ export function HistoryList({ range, version = 0, first = ANYTHING }: HistoryLis
   return (
     <>
       <Help>{historySentence({ ...replicas.value.get(askedId.value)?.last.status })}</Help>
-      {first === ANYTHING && <HistoryFilter wanted={wanted} />}
+      {first === NO_FILTER && <HistoryFilter wanted={wanted} />}
       <Problem text={problem.value} />
       {all === null ? (
         problem.value === '' ? (
@@ -94,7 +94,7 @@ export function HistoryList({ range, version = 0, first = ANYTHING }: HistoryLis
         ) : null
       ) : all.length === 0 ? (
         <Empty>
-          {wanted.value === ANYTHING
+          {wanted.value === NO_FILTER
             ? 'Nothing was changed here that is still remembered.'
             : 'No change like that was found.'}
         </Empty>
@@ -123,7 +123,7 @@ export function HistoryList({ range, version = 0, first = ANYTHING }: HistoryLis
 }
 
 interface RevisionProps {
-  readonly done: Done;
+  readonly done: HistoryRevision;
   readonly range: Range;
   readonly onRestored: () => void;
 }
@@ -134,7 +134,7 @@ function Revision({ done, range, onRestored }: RevisionProps) {
   const { by, name } = range;
   const isKey = by === 'key';
   const keys = events.map(({ key }) => key);
-  const ranges = isKey ? [range] : rangesAround(keys, name);
+  const ranges = isKey ? [range] : enclosingRanges(keys, name);
   return (
     <li>
       <header>
@@ -179,11 +179,11 @@ function OtherKeys({ count }: { readonly count: number }) {
 const ACTIONS: readonly Action[] = ['created', 'changed', 'deleted'];
 
 /** The filter form: by author, time range and kind of change. */
-function HistoryFilter({ wanted }: { readonly wanted: Signal<Wanted> }) {
-  const want = (part: Partial<Wanted>): void => {
+function HistoryFilter({ wanted }: { readonly wanted: Signal<HistoryCriteria> }) {
+  const want = (part: Partial<HistoryCriteria>): void => {
     const next = { ...wanted.peek(), ...part };
-    const isAny = Object.entries(ANYTHING).every(([name, value]) => Reflect.get(next, name) === value);
-    wanted.value = isAny ? ANYTHING : next;
+    const isAny = Object.entries(NO_FILTER).every(([name, value]) => Reflect.get(next, name) === value);
+    wanted.value = isAny ? NO_FILTER : next;
   };
   /** An input for a local time. If it is empty, there is no bound. */
   const time = (title: string, name: 'fromMs' | 'untilMs') => (
@@ -192,14 +192,14 @@ function HistoryFilter({ wanted }: { readonly wanted: Signal<Wanted> }) {
       <input
         type="datetime-local"
         onChange={({ currentTarget: { value } }) =>
-          want({ [name]: value === '' ? ANYTHING[name] : new Date(value).getTime() })
+          want({ [name]: value === '' ? NO_FILTER[name] : new Date(value).getTime() })
         }
       />
     </label>
   );
   return (
     <details class="filter">
-      <summary>{wanted.value === ANYTHING ? 'Show only some' : 'Only some are shown'}</summary>
+      <summary>{wanted.value === NO_FILTER ? 'Show only some' : 'Only some are shown'}</summary>
       <div>
         <label>
           <span>By</span>
@@ -231,7 +231,7 @@ interface Totals {
 
 const LISTED = 20;
 /** The maximum number of keys in one transaction. Fewer fit if the values are large. */
-const TOGETHER_MAX = 1_024;
+const TXN_KEYS_MAX = 1_024;
 
 interface RestoreFormProps {
   /** The ranges that can be restored. The first is the default. */
@@ -257,9 +257,9 @@ function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
     ...bytesField(by, name),
     revision,
   };
-  const { isBusy, problem, run } = useAttempt((error) => {
+  const { isBusy, problem, run } = useAsyncTask((error) => {
     if (isRefusal(error, 404)) return 'This replica is of a release that cannot put keys back.';
-    if (!isRefusal(error, 'KVD_TOO_LARGE')) return sentenceOf(error);
+    if (!isRefusal(error, 'KVD_TOO_LARGE')) return errorMessageOf(error);
     isLarge.value = true;
     return '';
   });
@@ -275,7 +275,7 @@ function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
     });
   }, [chosen.value]);
   const changes = (plan.value ?? []).filter((line) => 'key' in line || 'keyBase64' in line);
-  const isInParts = isLarge.value || changes.length > TOGETHER_MAX;
+  const isInParts = isLarge.value || changes.length > TXN_KEYS_MAX;
   const restore = async (): Promise<void> => {
     // Restores what was shown, and only if nothing has changed since.
     const { ifUnchangedSince } = plan.value?.find((line) => 'ifUnchangedSince' in line) ?? {};

@@ -17,7 +17,7 @@ export interface KeyEvent {
   readonly before: Bytes | null;
 }
 
-export interface Done {
+export interface HistoryRevision {
   readonly revision: number;
   readonly atMs: number;
   readonly principal: string;
@@ -28,7 +28,7 @@ export interface Done {
 export type Action = 'created' | 'changed' | 'deleted';
 
 /** Which revisions to show. */
-export interface Wanted {
+export interface HistoryCriteria {
   /** A substring of the author's name. Empty matches any author. */
   readonly author: string;
   /** Null: any. */
@@ -37,15 +37,20 @@ export interface Wanted {
   readonly untilMs: number;
 }
 
-export const ANYTHING: Wanted = { author: '', action: null, fromMs: 0, untilMs: Number.POSITIVE_INFINITY };
+export const NO_FILTER: HistoryCriteria = {
+  author: '',
+  action: null,
+  fromMs: 0,
+  untilMs: Number.POSITIVE_INFINITY,
+};
 
 export function actionOf({ value, before }: Pick<KeyEvent, 'value' | 'before'>): Action {
   return value === null ? 'deleted' : before === null ? 'created' : 'changed';
 }
 
-export function isWanted(
-  { atMs, principal, events }: Done,
-  { author, action, fromMs, untilMs }: Wanted,
+export function matchesFilter(
+  { atMs, principal, events }: HistoryRevision,
+  { author, action, fromMs, untilMs }: HistoryCriteria,
 ): boolean {
   return (
     atMs >= fromMs &&
@@ -59,7 +64,7 @@ export function isWanted(
  * Returns the ranges that can be restored to undo a revision, smallest first: the keys that it changed, then each
  * enclosing folder up to the open one. Other keys in a folder may have been changed since.
  */
-export function rangesAround(keys: readonly Bytes[], prefix: Bytes): Range[] {
+export function enclosingRanges(keys: readonly Bytes[], prefix: Bytes): Range[] {
   const [first = prefix, ...others] = keys;
   const ranges: Range[] = others.length === 0 ? [{ by: 'key', name: first }] : [];
   let length = first.length;
@@ -69,7 +74,7 @@ export function rangesAround(keys: readonly Bytes[], prefix: Bytes): Range[] {
   return [...ranges, { by: 'prefix', name: prefix }];
 }
 
-interface Line {
+interface HistoryLine {
   readonly revision: number;
   readonly time: string;
   readonly principal?: string;
@@ -83,10 +88,10 @@ export async function readHistory(
   from: number,
   limit: number,
   signal: AbortSignal,
-): Promise<readonly Done[]> {
+): Promise<readonly HistoryRevision[]> {
   const where = `${range.by}=${encoded(range.name)}`;
-  const lines = await ask(from === 0 ? where : `${where}&to_revision=${from}`, limit, signal);
-  const done: Done[] = [];
+  const lines = await fetchHistoryLines(from === 0 ? where : `${where}&to_revision=${from}`, limit, signal);
+  const done: HistoryRevision[] = [];
   for (const { revision, time, principal = '', reason = '', events } of lines) {
     const own = events.map((event) => ({
       key: bytesIn(event, 'key'),
@@ -100,13 +105,13 @@ export async function readHistory(
   return done;
 }
 
-async function ask(where: string, limit: number, signal: AbortSignal): Promise<Line[]> {
+async function fetchHistoryLines(where: string, limit: number, signal: AbortSignal): Promise<HistoryLine[]> {
   try {
-    return await allLines<Line>(`/v1/history?${where}&reverse&limit=${limit}`, { signal });
+    return await allLines<HistoryLine>(`/v1/history?${where}&reverse&limit=${limit}`, { signal });
   } catch (error) {
     // A replica of an older release can only return the oldest first.
     if (!isRefusal(error, 400)) throw error;
-    const all = await allLines<Line>(`/v1/history?${where}`, { signal });
+    const all = await allLines<HistoryLine>(`/v1/history?${where}`, { signal });
     return all.slice(-limit).reverse();
   }
 }

@@ -10,10 +10,10 @@ export interface Token {
 
 /** Indentation grows with the square of the depth: 40 KB of brackets would become 800 MB. */
 const DEPTH_MAX = 64;
-const PARTS = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*|true|false|null|[{}[\],:]/g;
+const TOKEN_PATTERN = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*|true|false|null|[{}[\],:]/g;
 
 /** Pretty-prints JSON. Returns null if the text is not a JSON object or array. */
-export function laidOut(text: string): string | null {
+export function prettyPrint(text: string): string | null {
   return (
     readJson(text)
       ?.map((token) => token.text)
@@ -22,8 +22,8 @@ export function laidOut(text: string): string | null {
 }
 
 /** Removes the whitespace between tokens. Returns null if the text is not a JSON object or array. */
-function oneLine(text: string): string | null {
-  return readJson(text) === null ? null : (text.match(PARTS) ?? []).join('');
+function minify(text: string): string | null {
+  return readJson(text) === null ? null : (text.match(TOKEN_PATTERN) ?? []).join('');
 }
 
 function isTooDeep(parts: readonly string[]): boolean {
@@ -43,7 +43,7 @@ export function readJson(text: string): readonly Token[] | null {
   } catch {
     return null;
   }
-  const parts = text.match(PARTS) ?? [];
+  const parts = text.match(TOKEN_PATTERN) ?? [];
   if (isTooDeep(parts)) return null;
   let depth = 0;
   const line = (): string => `\n${'  '.repeat(depth)}`;
@@ -65,7 +65,7 @@ export function readJson(text: string): readonly Token[] | null {
 // line endings to LF while editing, so CR LF endings are restored on save.
 
 /** A line ending other than CR LF. */
-const OTHER_END = /(?<!\r)\n|\r(?!\n)/;
+const NON_CRLF_LINE_END = /(?<!\r)\n|\r(?!\n)/;
 
 export interface Editable {
   /** The text to edit. */
@@ -75,8 +75,8 @@ export interface Editable {
 }
 
 export function editable(stored: string): Editable {
-  const lines = stored.trimEnd().includes('\n') ? null : laidOut(stored);
-  if (lines === null && stored.includes('\r\n') && !OTHER_END.test(stored))
+  const lines = stored.trimEnd().includes('\n') ? null : prettyPrint(stored);
+  if (lines === null && stored.includes('\r\n') && !NON_CRLF_LINE_END.test(stored))
     return {
       text: stored.replaceAll('\r\n', '\n'),
       save: (text) => text.replaceAll(/\r?\n/g, '\r\n'),
@@ -85,13 +85,13 @@ export function editable(stored: string): Editable {
   const end = stored.slice(stored.trimEnd().length);
   return {
     text: lines,
-    save: (text) => (text === lines ? stored : `${oneLine(text) ?? text}${end}`),
+    save: (text) => (text === lines ? stored : `${minify(text) ?? text}${end}`),
   };
 }
 
 /** Returns the syntax error if the stored value is JSON and the new text is not. Otherwise returns an empty string. */
-export function whyNoJson(stored: string, text: string): string {
-  if (laidOut(stored) === null) return '';
+export function jsonSyntaxError(stored: string, text: string): string {
+  if (prettyPrint(stored) === null) return '';
   try {
     JSON.parse(text);
     return '';

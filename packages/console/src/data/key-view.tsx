@@ -6,7 +6,7 @@ import { asked, isCutOff } from '../api/call.js';
 import { Button, Command, Help, Problem, SideTitle, Verbatim } from '../parts/basics.js';
 import { shellWord } from '../parts/command-text.js';
 import { count, plural, bytes as size } from '../parts/format.js';
-import { setting, useAttempt } from '../parts/hooks.js';
+import { setting, useAsyncTask } from '../parts/hooks.js';
 import { mayWrite } from '../state/session.js';
 import { draftOf, EditForm } from './edit-form.js';
 import { type Entry, onChanges, readEntry } from './entry.js';
@@ -23,7 +23,7 @@ export function KeyView({
   readonly back: string;
 }) {
   const entry = useSignal<Entry | null | undefined>(undefined);
-  const { problem, rerun } = useAttempt();
+  const { problem, rerun } = useAsyncTask();
   const version = useSignal(0);
   const isEditing = useSignal(then === 0 && draftOf(name) !== undefined);
   useEffect(() => {

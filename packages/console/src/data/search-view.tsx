@@ -2,11 +2,11 @@
 import { useSignal } from '@preact/signals';
 import { useLayoutEffect } from 'preact/hooks';
 import { type Bytes, bytesIn, bytesOf, encoded, shown, textOf } from '../api/bytes.js';
-import { isRefusal, sentenceOf } from '../api/call.js';
+import { isRefusal, errorMessageOf } from '../api/call.js';
 import { jsonLines } from '../api/streams.js';
 import { Button, Field, Form, Help, Problem, SideTitle } from '../parts/basics.js';
 import { count, plural } from '../parts/format.js';
-import { useAttempt } from '../parts/hooks.js';
+import { useAsyncTask } from '../parts/hooks.js';
 import { go, hrefOfKey } from '../state/route.js';
 import type { FolderSide } from './entry.js';
 
@@ -24,18 +24,18 @@ export function SearchView({ at, text, back }: FolderSide & { readonly text: Byt
   /** The key at which the next request continues, or null if the whole range has been scanned. */
   const next = useSignal<Bytes | null>('');
 
-  const looked = useSignal(0);
-  const { isBusy, problem, run, stop } = useAttempt((error) =>
-    isRefusal(error, 404) ? 'This replica is of a release that cannot search.' : sentenceOf(error),
+  const scanned = useSignal(0);
+  const { isBusy, problem, run, stop } = useAsyncTask((error) =>
+    isRefusal(error, 404) ? 'This replica is of a release that cannot search.' : errorMessageOf(error),
   );
   /** A request ends after a bounded amount of work, with or without a hit. */
-  const ask = async (from: Bytes, limit: number, signal: AbortSignal): Promise<void> => {
+  const fetchHits = async (from: Bytes, limit: number, signal: AbortSignal): Promise<void> => {
     const path = `/v1/search?text=${encoded(text)}&words&prefix=${encoded(at)}&ignore_case&limit=${limit}&from=${encoded(from)}`;
     let end: Bytes | null = null;
     for await (const line of jsonLines<object>(path, { signal })) {
       if ('more' in line) {
         end = bytesIn(line, 'next');
-        looked.value += 'keys' in line ? Number(line.keys) : 0;
+        scanned.value += 'keys' in line ? Number(line.keys) : 0;
         continue;
       }
       const key = bytesIn(line, 'key');
@@ -48,7 +48,7 @@ export function SearchView({ at, text, back }: FolderSide & { readonly text: Byt
     run(async (signal) => {
       const enough = hits.value.length + HITS;
       while (next.value !== null && hits.value.length < enough)
-        await ask(next.value, enough - hits.value.length, signal);
+        await fetchHits(next.value, enough - hits.value.length, signal);
     });
   // Start before the first paint, so that it already shows the search in progress.
   useLayoutEffect(() => {
@@ -82,7 +82,7 @@ export function SearchView({ at, text, back }: FolderSide & { readonly text: Byt
         <Help>
           {isBusy.value ? 'Searching… ' : ''}
           {plural(hits.value.length, 'key')} found
-          {next.value === null || looked.value === 0 ? '' : ` among the first ${count(looked.value)}`}.
+          {next.value === null || scanned.value === 0 ? '' : ` among the first ${count(scanned.value)}`}.
         </Help>
       )}
       {text === '' || next.value === null ? null : isBusy.value ? (

@@ -7,7 +7,7 @@ import { Button, Help } from '../parts/basics.js';
 import { bytes, clock, count, moment, shortTime } from '../parts/format.js';
 import { setting, useUntilAborted } from '../parts/hooks.js';
 import { theme } from '../parts/theme.js';
-import { whileSeen } from '../parts/visible.js';
+import { whileVisible } from '../parts/visible.js';
 import { members, sleep } from '../state/cluster.js';
 import {
   type Curve,
@@ -22,18 +22,18 @@ import {
 const REFRESH_MS = 15_000;
 const SHOWN = 8;
 
-interface Answer {
+interface HourResponse {
   readonly replicas: readonly ReplicaHour[];
   readonly lostRows?: ReplicaHour['rows'];
 }
 
 export function LastHour() {
-  const answer = useSignal<Answer | null>(null);
+  const answer = useSignal<HourResponse | null>(null);
   useUntilAborted((stop) => {
-    void whileSeen(stop, async (signal) => {
+    void whileVisible(stop, async (signal) => {
       while (!signal.aborted) {
         try {
-          answer.value = await callJson<Answer>('/v1/hour', { signal });
+          answer.value = await callJson<HourResponse>('/v1/hour', { signal });
         } catch (error) {
           // A replica of an older release does not record these metrics.
           if (isRefusal(error, 404)) return;
@@ -78,7 +78,7 @@ export function LastHour() {
         </div>
       )}
       <Disks all={all} />
-      <Past all={problems} />
+      <PastIncidents all={problems} />
     </section>
   );
 }
@@ -108,7 +108,7 @@ function Disks({ all }: { readonly all: readonly ReplicaHour[] }) {
   );
 }
 
-function Past({ all }: { readonly all: readonly PastProblem[] }) {
+function PastIncidents({ all }: { readonly all: readonly PastProblem[] }) {
   const isWhole = useSignal(false);
   return (
     <>

@@ -87,7 +87,7 @@ export function percentile(
 }
 
 /** With fewer samples, every new file would look like a trend. */
-const KNOWN_MIN = 6;
+const TREND_SAMPLES_MIN = 6;
 const YEAR_MS = 365 * 86_400_000;
 
 /**
@@ -99,7 +99,7 @@ export function fullAt(
   { freeBytes, disk }: Pick<ReplicaHour, 'freeBytes' | 'disk'>,
   nowMs: number,
 ): number | null {
-  if (disk === null || freeBytes.length < KNOWN_MIN) return null;
+  if (disk === null || freeBytes.length < TREND_SAMPLES_MIN) return null;
   const slopes = freeBytes
     .flatMap(([at, bytes], i) => freeBytes.slice(i + 1).map(([later, then]) => (then - bytes) / (later - at)))
     .sort((a, b) => a - b);
@@ -126,15 +126,15 @@ export interface PastProblem {
   readonly other?: number;
 }
 
-interface Told extends PastProblem {
+interface ReportedProblem extends PastProblem {
   readonly by: number;
 }
 
 /** Replicas observe the same incident at slightly different times. */
-const APART_MS = 5_000;
+const OVERLAP_TOLERANCE_MS = 5_000;
 
 function overlap(a: PastProblem, b: PastProblem): boolean {
-  const end = ({ until }: PastProblem): number => (until ?? Number.POSITIVE_INFINITY) + APART_MS;
+  const end = ({ until }: PastProblem): number => (until ?? Number.POSITIVE_INFINITY) + OVERLAP_TOLERANCE_MS;
   return a.at <= end(b) && b.at <= end(a);
 }
 
@@ -142,16 +142,16 @@ function overlap(a: PastProblem, b: PastProblem): boolean {
 export function pastProblems(
   replicas: readonly { readonly id: number; readonly problems: readonly PastProblem[] }[],
 ): PastProblem[] {
-  const all: Told[] = replicas.flatMap(({ id, problems }) =>
+  const all: ReportedProblem[] = replicas.flatMap(({ id, problems }) =>
     problems.map((problem) => ({ ...problem, by: id })),
   );
-  const tellers = replicas.map(({ id }) => id);
-  const believed = all.flatMap((problem) => {
-    const against = tellers.filter((id) => saysNo(id, problem, all)).length;
-    return judged(problem, all, against);
+  const reporters = replicas.map(({ id }) => id);
+  const corroborated = all.flatMap((problem) => {
+    const against = reporters.filter((id) => contradicts(id, problem, all)).length;
+    return corroborate(problem, all, against);
   });
   const merged: PastProblem[] = [];
-  for (const { by: _, ...problem } of believed.sort((a, b) => a.at - b.at)) {
+  for (const { by: _, ...problem } of corroborated.sort((a, b) => a.at - b.at)) {
     const i = merged.findLastIndex(
       (each) =>
         each.what === problem.what &&
@@ -170,9 +170,13 @@ export function pastProblems(
  * Weighs one replica's report against the others. A partitioned replica sees all its peers as silent and no leader, so
  * the reports of the others take precedence.
  */
-function judged(problem: Told, all: readonly Told[], against: number): readonly Told[] {
+function corroborate(
+  problem: ReportedProblem,
+  all: readonly ReportedProblem[],
+  against: number,
+): readonly ReportedProblem[] {
   const { what, replica, by } = problem;
-  const same = (each: Told): boolean =>
+  const same = (each: ReportedProblem): boolean =>
     each.what === what && each.replica === replica && overlap(each, problem);
   const saying = new Set(all.filter(same).map((each) => each.by)).size;
   if (what === 'no-leader') return saying > against ? [problem] : [];
@@ -185,9 +189,9 @@ function judged(problem: Told, all: readonly Told[], against: number): readonly 
 }
 
 /** True if this replica was running throughout and did not observe the incident. */
-function saysNo(id: number, problem: Told, all: readonly Told[]): boolean {
+function contradicts(id: number, problem: ReportedProblem, all: readonly ReportedProblem[]): boolean {
   const own = all.filter(({ by }) => by === id);
-  const wasThere = own.every(({ what, at }) => what !== 'started' || at + APART_MS < problem.at);
+  const wasThere = own.every(({ what, at }) => what !== 'started' || at + OVERLAP_TOLERANCE_MS < problem.at);
   const isSeen = own.some(
     (each) =>
       overlap(each, problem) &&

@@ -14,11 +14,11 @@ export interface Parent {
 
 /** Displays a command that begins with `kvctl`. A click copies it, including the options that address this cluster. */
 export function Command({ text }: { readonly text: string }) {
-  const told = useSignal('');
+  const feedback = useSignal('');
   const { start, where, rest } = commandHere(text);
   const copy = async (): Promise<void> => {
-    told.value = (await copyText(`${start}${where}${rest}`)) ? 'copied' : 'select it to copy it';
-    setTimeout(setting(told, ''), 1500);
+    feedback.value = (await copyText(`${start}${where}${rest}`)) ? 'copied' : 'select it to copy it';
+    setTimeout(setting(feedback, ''), 1500);
   };
   return (
     <Button class="command" title="Copy this command" onClick={() => void copy()}>
@@ -27,7 +27,7 @@ export function Command({ text }: { readonly text: string }) {
         {where !== '' && <span class="where">{where}</span>}
         {rest}
       </code>
-      <span aria-live="polite">{told.value}</span>
+      <span aria-live="polite">{feedback.value}</span>
     </Button>
   );
 }
@@ -71,7 +71,7 @@ export function Empty({ children }: Parent) {
 }
 
 /** A sparkline of the latest values. */
-export function Curve({ values, top }: { readonly values: readonly number[]; readonly top: number }) {
+export function Sparkline({ values, top }: { readonly values: readonly number[]; readonly top: number }) {
   const width = 72;
   const height = 20;
   const highest = Math.max(top, ...values);
@@ -108,7 +108,7 @@ export function Field({ text, ...props }: { readonly text: Signal<string> } & Co
 interface SelectProps {
   readonly options: readonly string[];
   /** Called with the index of the selected option. */
-  readonly onChoice: (place: number) => void;
+  readonly onChoice: (index: number) => void;
   readonly label?: string;
 }
 

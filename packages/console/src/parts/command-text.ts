@@ -7,7 +7,7 @@ export interface ShownCommand {
   readonly rest: string;
 }
 
-export interface Place {
+export interface ClusterTarget {
   readonly endpoints: readonly string[];
   readonly hasTls: boolean;
   readonly needsToken: boolean;
@@ -19,16 +19,16 @@ export interface Place {
 const WITHOUT_CLUSTER = /^(cert|recover) | --help$/;
 
 /** @param command begins with `kvctl` */
-export function commandAt(command: string, place: Place): ShownCommand {
+export function commandAt(command: string, target: ClusterTarget): ShownCommand {
   const words = command.replace(/^kvctl /, '');
   if (WITHOUT_CLUSTER.test(words)) return { start: 'kvctl ', where: '', rest: words };
   if (words.startsWith('cluster ')) {
-    const where = `--dir ${shellWord(place.directory || 'DIRECTORY')} `;
+    const where = `--dir ${shellWord(target.directory || 'DIRECTORY')} `;
     return { start: 'kvctl cluster ', where, rest: words.slice('cluster '.length) };
   }
-  const tls = place.hasTls ? '--tls-ca CA-FILE ' : '';
-  const token = place.needsToken ? '--token-file FILE ' : '';
-  return { start: 'kvctl ', where: `-e ${place.endpoints.join()} ${tls}${token}`, rest: words };
+  const tls = target.hasTls ? '--tls-ca CA-FILE ' : '';
+  const token = target.needsToken ? '--token-file FILE ' : '';
+  return { start: 'kvctl ', where: `-e ${target.endpoints.join()} ${tls}${token}`, rest: words };
 }
 
 /** Quotes what a shell would not take as one word. */

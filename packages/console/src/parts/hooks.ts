@@ -1,7 +1,7 @@
 /** Hooks for asynchronous work that is tied to the lifetime of a component. */
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect, useRef } from 'preact/hooks';
-import { isAborted, sentenceOf } from '../api/call.js';
+import { isAborted, errorMessageOf } from '../api/call.js';
 
 /** An effect that is canceled through its abort signal when an input changes or the component unmounts. */
 export function useUntilAborted(effect: (signal: AbortSignal) => unknown, inputs: readonly unknown[]): void {
@@ -14,7 +14,7 @@ export function useUntilAborted(effect: (signal: AbortSignal) => unknown, inputs
 
 type Task = (signal: AbortSignal) => Promise<unknown>;
 
-export interface Attempt {
+export interface AsyncTask {
   readonly isBusy: Signal<boolean>;
   /** The error message of the last task, or an empty string. */
   readonly problem: Signal<string>;
@@ -29,7 +29,7 @@ export interface Attempt {
  * Runs requests and tracks their busy and error state.
  * @param explain returns the message for an error, or an empty string to ignore it
  */
-export function useAttempt(explain: (error: unknown) => string = sentenceOf): Attempt {
+export function useAsyncTask(explain: (error: unknown) => string = errorMessageOf): AsyncTask {
   const isBusy = useSignal(false);
   const problem = useSignal('');
   const latest = useRef<AbortController | null>(null);

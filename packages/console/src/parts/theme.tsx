@@ -2,7 +2,7 @@
 import { effect } from '@preact/signals';
 import { Button } from './basics.js';
 import { setting } from './hooks.js';
-import { kept } from './kept.js';
+import { kept } from './persisted-signal.js';
 
 export const theme = kept('kvd-theme');
 

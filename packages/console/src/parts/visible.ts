@@ -5,7 +5,7 @@
 const HIDDEN_MS = 5_000;
 
 /** Runs `task` until `signal` fires, and again whenever the page comes back into view. */
-export async function whileSeen(
+export async function whileVisible(
   signal: AbortSignal,
   task: (signal: AbortSignal) => Promise<void>,
 ): Promise<void> {
@@ -16,13 +16,13 @@ export async function whileSeen(
     }
     const unseen = new AbortController();
     let timer = 0;
-    const look = (): void => {
+    const onVisibilityChange = (): void => {
       clearTimeout(timer);
       if (document.hidden) timer = setTimeout(() => unseen.abort(), HIDDEN_MS);
     };
-    document.addEventListener('visibilitychange', look);
+    document.addEventListener('visibilitychange', onVisibilityChange);
     await task(AbortSignal.any([signal, unseen.signal]));
-    document.removeEventListener('visibilitychange', look);
+    document.removeEventListener('visibilitychange', onVisibilityChange);
     clearTimeout(timer);
     if (!unseen.signal.aborted) return;
   }

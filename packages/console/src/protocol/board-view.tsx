@@ -13,7 +13,7 @@ import {
   type ElectionColumn,
   electionStory,
   furthest,
-  isSignOfLife,
+  isKeepAlive,
   type Row,
   type SlotColumn,
 } from './board.js';
@@ -38,8 +38,8 @@ function nameOf(column: Column): string {
 
 export function BoardView({ board, picked, active = 0, voters = 0, version }: BoardViewProps) {
   const showsAll = useSignal(false);
-  const signs = board.columns.filter(isSignOfLife).length;
-  const columns = showsAll.value ? board.columns : board.columns.filter((column) => !isSignOfLife(column));
+  const keepAlives = board.columns.filter(isKeepAlive).length;
+  const columns = showsAll.value ? board.columns : board.columns.filter((column) => !isKeepAlive(column));
   const rows = [...board.rows.values()].sort((a, b) => a.id - b.id);
   const latest =
     columns.findLast(({ type }) => type === 'slot') ??
@@ -103,7 +103,7 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
         </table>
       </div>
       <Legend />
-      {signs !== 0 && (
+      {keepAlives !== 0 && (
         <label class="signs">
           <input
             type="checkbox"
@@ -112,7 +112,7 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
               showsAll.value = currentTarget.checked;
             }}
           />{' '}
-          Show also the {plural(signs, 'slot')} in which clients only say that they are there
+          Show also the {plural(keepAlives, 'slot')} in which clients only say that they are there
         </label>
       )}
       {shown?.type === 'slot' && <SlotTimes board={board} column={shown} rows={rows} />}

@@ -4,7 +4,7 @@
  * causal order, but some may be missing.
  */
 import { clock, shortTime } from '../parts/format.js';
-import { commandWord, SIGNS_OF_LIFE, type Stage, STAGES, type Step } from './step.js';
+import { commandWord, KEEP_ALIVE_LABELS, type Stage, STAGES, type Step } from './step.js';
 
 /** The time at which a replica reached each stage of a slot, in ms. */
 export type Cell = Partial<Record<Stage, number>>;
@@ -64,14 +64,16 @@ export class Row {
 }
 
 /** True if the slot contains only client keep-alives. Such slots would crowd out the others. */
-export function isSignOfLife(column: Column): boolean {
+export function isKeepAlive(column: Column): boolean {
   return (
-    column.type === 'slot' && column.about.length > 0 && column.about.every((word) => SIGNS_OF_LIFE.has(word))
+    column.type === 'slot' &&
+    column.about.length > 0 &&
+    column.about.every((word) => KEEP_ALIVE_LABELS.has(word))
   );
 }
 
 /** The maximum number of keep-alive columns retained, so that they do not evict the rest. */
-const SIGNS_KEPT = 15;
+const KEEP_ALIVE_COLUMNS_MAX = 15;
 const REQUESTS_KEPT = 2_000;
 
 export class Board {
@@ -106,7 +108,7 @@ export class Board {
     if (slot !== undefined && type !== 'message') this.#onSlot(this.#slotColumn(slot, step.at), step);
     if (step.ballot !== undefined && ['probing', 'preparing', 'leading', 'promised'].includes(type))
       this.#onElection(step.ballot, step);
-    this.#forget();
+    this.#evict();
   }
 
   /** Backfills stage times from before the page was opened. Steps that the page received live take precedence. */
@@ -119,7 +121,7 @@ export class Board {
   /** Backfills an election step from before the page was opened. */
   rememberElection(step: Step): void {
     if (step.ballot !== undefined) this.#onElection(step.ballot, step);
-    this.#forget();
+    this.#evict();
   }
 
   slot(slot: number): SlotColumn | undefined {
@@ -207,11 +209,11 @@ export class Board {
   }
 
   /** Drops a column if there are too many. */
-  #forget(): void {
+  #evict(): void {
     if (this.#slots.size + this.#elections.size <= this.#kept) return;
     const all = this.columns;
-    const signs = all.filter(isSignOfLife);
-    const oldest = signs.length > SIGNS_KEPT ? signs[0] : all[0];
+    const keepAlives = all.filter(isKeepAlive);
+    const oldest = keepAlives.length > KEEP_ALIVE_COLUMNS_MAX ? keepAlives[0] : all[0];
     if (oldest?.type === 'slot') this.#slots.delete(oldest.slot);
     else if (oldest !== undefined) this.#elections.delete(oldest.ballot);
   }

@@ -7,7 +7,7 @@ import { Arrows, LaneNames } from '../parts/lanes.js';
 import { onSteps } from '../state/live-steps.js';
 import { PlayerButtons, usePlayer } from './player.js';
 import { stepSentence, type Step } from './step.js';
-import { begins, isOver, type Scene, storyOf } from './story.js';
+import { startsClientRequest, isOver, type Scene, traceRequest } from './request-trace.js';
 
 const SCENE_MS = 1_100;
 const STEPS_KEPT = 4_000;
@@ -35,10 +35,10 @@ export function FollowView({ ids, wanted, onClose }: FollowViewProps) {
       steps.push(...news);
       if (steps.length > STEPS_KEPT) steps.splice(0, steps.length - STEPS_KEPT);
       const isWanted = (step: Step): boolean =>
-        begins(step) && (step.key === wanted || performance.now() >= anyFromMs);
+        startsClientRequest(step) && (step.key === wanted || performance.now() >= anyFromMs);
       if (request === '') request = news.find(isWanted)?.request ?? '';
       if (request === '') return;
-      scenes.value = storyOf(steps, request, ids);
+      scenes.value = traceRequest(steps, request, ids);
       const began = scenes.value[0]?.step.at ?? 0;
       if (isOver(scenes.value, ids) || (news.at(-1)?.at ?? 0) > began + FOLLOWED_MS) stop();
     });

@@ -16,7 +16,7 @@ const RECENT_MAX = 1_000;
 /** Changes when the board has to be drawn again. */
 export const version = signal(0);
 /** While this is true, the display is frozen. Steps that arrive in the meantime are buffered and applied afterward. */
-export const isHeld = signal(false);
+export const isFrozen = signal(false);
 
 let frame = 0;
 const draw = (): void => {
@@ -26,17 +26,17 @@ const draw = (): void => {
   });
 };
 
-const HELD_MAX = 20_000;
+const BUFFERED_STEPS_MAX = 20_000;
 let waiting: Step[] = [];
 
 onSteps((steps) => {
   waiting.push(...steps);
-  if (!isHeld.value) add();
-  else if (waiting.length > HELD_MAX) waiting = waiting.slice(-HELD_MAX);
+  if (!isFrozen.value) add();
+  else if (waiting.length > BUFFERED_STEPS_MAX) waiting = waiting.slice(-BUFFERED_STEPS_MAX);
 });
 
 effect(() => {
-  if (!isHeld.value) add();
+  if (!isFrozen.value) add();
 });
 
 effect(() => {
@@ -62,7 +62,7 @@ effect(() => {
 });
 
 effect(() => {
-  if (connection.value === 'open' && isAdmin.value) void recall(board).then(draw);
+  if (connection.value === 'open' && isAdmin.value) void backfill(board).then(draw);
 });
 
 // Fills the board with the slots from before the page was opened (`GET /v1/slots`).
@@ -70,7 +70,7 @@ effect(() => {
 const SLOTS = 30;
 
 /** Does nothing if the replica lacks this endpoint, as in release 0.1.0. */
-async function recall(board: Board): Promise<void> {
+async function backfill(board: Board): Promise<void> {
   try {
     for (const line of await allLines<SlotLine>(`/v1/slots?last=${SLOTS}`)) applyLine(board, line);
   } catch {

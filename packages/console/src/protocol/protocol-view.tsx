@@ -1,32 +1,32 @@
 /** The Protocol view: visualizes what each replica does with each change, either live or from a simulator trace. */
 import { useSignal } from '@preact/signals';
-import { call, sentenceOf } from '../api/call.js';
-import { BreakButtons } from '../cluster/break-buttons.js';
+import { call, errorMessageOf } from '../api/call.js';
+import { FaultButtons } from '../cluster/fault-buttons.js';
 import { Button, Empty, Help, Problem } from '../parts/basics.js';
-import { setting, useAttempt } from '../parts/hooks.js';
-import { CutButtons, CutsNow } from '../scenarios/cuts-view.js';
+import { setting, useAsyncTask } from '../parts/hooks.js';
+import { PartitionButtons, ActivePartitions } from '../scenarios/partitions-view.js';
 import { isListening, members, voters } from '../state/cluster.js';
 import { local } from '../state/local.js';
 import { BoardView } from './board-view.js';
 import { FollowView } from './follow-view.js';
-import { board, isHeld, recent, version } from './live-board.js';
-import { Picture } from './picture.js';
+import { board, isFrozen, recent, version } from './live-board.js';
+import { SequenceDiagram } from './sequence-diagram.js';
 import { readTrace, type Trace } from './trace.js';
 import { TraceView } from './trace-view.js';
 
 /** The key that the page writes for a demonstration request. No application uses this name. */
-const TRIAL_KEY = 'kvd/console/hello';
+const DEMO_KEY = 'kvd/console/hello';
 
 export function ProtocolView() {
   const trace = useSignal<Trace | null>(null);
-  const { problem, run } = useAttempt();
+  const { problem, run } = useAsyncTask();
   const open = (file: File | undefined): void => {
     if (file === undefined) return;
     run(async () => {
       try {
         trace.value = readTrace(await file.text(), file.name);
       } catch (error) {
-        throw new Error(`${file.name} cannot be played: ${sentenceOf(error)}`);
+        throw new Error(`${file.name} cannot be played: ${errorMessageOf(error)}`);
       }
     });
   };
@@ -61,12 +61,12 @@ function Live() {
   const following = useSignal(0);
   const isPictured = useSignal(false);
   const wanted = useSignal('');
-  const { problem, run } = useAttempt();
+  const { problem, run } = useAsyncTask();
   const request = (method: 'PUT' | 'GET'): void => {
     following.value += 1;
-    wanted.value = TRIAL_KEY;
+    wanted.value = DEMO_KEY;
     const body = new TextEncoder().encode(new Date().toISOString());
-    run(() => call(`/v1/kv/${TRIAL_KEY}`, method === 'PUT' ? { method, body } : { method }));
+    run(() => call(`/v1/kv/${DEMO_KEY}`, method === 'PUT' ? { method, body } : { method }));
   };
   return (
     <>
@@ -81,14 +81,14 @@ function Live() {
         <Button
           class="main"
           disabled={!isListening.value}
-          title={`Stores the time under the key ${TRIAL_KEY}, and follows that`}
+          title={`Stores the time under the key ${DEMO_KEY}, and follows that`}
           onClick={() => request('PUT')}
         >
           Put something and follow it
         </Button>
         <Button
           disabled={!isListening.value}
-          title={`Reads the key ${TRIAL_KEY}, and follows that`}
+          title={`Reads the key ${DEMO_KEY}, and follows that`}
           onClick={() => request('GET')}
         >
           Read it and follow
@@ -101,16 +101,16 @@ function Live() {
         >
           Follow the next put or read
         </Button>
-        <Button aria-pressed={isHeld.value} onClick={setting(isHeld, !isHeld.value)}>
-          {isHeld.value ? 'Go on' : 'Hold the picture'}
+        <Button aria-pressed={isFrozen.value} onClick={setting(isFrozen, !isFrozen.value)}>
+          {isFrozen.value ? 'Go on' : 'Hold the picture'}
         </Button>
       </div>
       <Problem text={problem.value} />
       {following.value !== 0 && (
         <FollowView key={following.value} ids={ids} wanted={wanted.value} onClose={setting(following, 0)} />
       )}
-      <CutsNow />
-      <BreakHere ids={ids} />
+      <ActivePartitions />
+      <FaultInjectionPanel ids={ids} />
       {board.columns.length === 0 ? (
         <Empty>Nothing has happened since you look. Put something, and watch.</Empty>
       ) : (
@@ -118,14 +118,14 @@ function Live() {
       )}
       <details onToggle={({ currentTarget }) => (isPictured.value = currentTarget.open)}>
         <summary>A picture of the latest steps, to save</summary>
-        {isPictured.value && <Picture ids={ids} steps={[...recent]} />}
+        {isPictured.value && <SequenceDiagram ids={ids} steps={[...recent]} />}
       </details>
     </>
   );
 }
 
 /** Fault injection buttons, for watching how the protocol reacts. Only on a local test cluster. */
-function BreakHere({ ids }: { readonly ids: readonly number[] }) {
+function FaultInjectionPanel({ ids }: { readonly ids: readonly number[] }) {
   if (local.value === null) return null;
   return (
     <details class="break-here">
@@ -133,10 +133,10 @@ function BreakHere({ ids }: { readonly ids: readonly number[] }) {
       {ids.map((id) => (
         <div key={id} role="group" aria-label={`Replica ${id}`}>
           <b>Replica {id}</b>
-          <BreakButtons id={id} />
+          <FaultButtons id={id} />
         </div>
       ))}
-      <CutButtons ids={ids} />
+      <PartitionButtons ids={ids} />
     </details>
   );
 }

@@ -84,7 +84,7 @@ const KINDS: Readonly<Record<string, string>> = {
 };
 
 /** The labels of the commands that only keep sessions and leases alive, or remove those that have ended. */
-export const SIGNS_OF_LIFE: ReadonlySet<string> = new Set(
+export const KEEP_ALIVE_LABELS: ReadonlySet<string> = new Set(
   ['open-session', 'keep-alive', 'close-session', 'lease-keep-alive', 'expire-leases'].map((kind) =>
     commandWord(kind),
   ),

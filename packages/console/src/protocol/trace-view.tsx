@@ -6,7 +6,7 @@ import { useComputed, useSignal } from '@preact/signals';
 import { Button } from '../parts/basics.js';
 import { clock } from '../parts/format.js';
 import { BoardView } from './board-view.js';
-import { Picture } from './picture.js';
+import { SequenceDiagram } from './sequence-diagram.js';
 import { PlayerButtons, usePlayer } from './player.js';
 import { stepSentence } from './step.js';
 import { boardAt, type Trace } from './trace.js';
@@ -73,7 +73,7 @@ export function TraceView({ trace, closes = 'Back to the live cluster', onClose 
         version={at.value}
         active={now?.replica ?? now?.to ?? 0}
       />
-      <Picture ids={trace.replicas} steps={steps.slice(Math.max(0, at.value - PICTURED), at.value)} />
+      <SequenceDiagram ids={trace.replicas} steps={steps.slice(Math.max(0, at.value - PICTURED), at.value)} />
     </section>
   );
 }

@@ -6,16 +6,16 @@
 /** The files of this release. The build fills them in. */
 declare const FILES: readonly string[];
 
-interface Work extends Event {
+interface WorkerEvent extends Event {
   waitUntil(work: Promise<unknown>): void;
 }
 
-interface Fetch extends Work {
+interface WorkerFetchEvent extends WorkerEvent {
   readonly request: Request;
   respondWith(answer: Promise<Response>): void;
 }
 
-interface Install extends Work {
+interface WorkerInstallEvent extends WorkerEvent {
   /** Lets requests bypass this worker. Not all browsers support it. */
   addRoutes?(route: object): Promise<void>;
 }
@@ -24,26 +24,26 @@ interface Install extends Work {
 interface Worker {
   readonly registration: ServiceWorkerRegistration;
   skipWaiting(): Promise<void>;
-  addEventListener(type: 'install', listener: (event: Install) => void): void;
-  addEventListener(type: 'activate', listener: (event: Work) => void): void;
-  addEventListener(type: 'fetch', listener: (event: Fetch) => void): void;
+  addEventListener(type: 'install', listener: (event: WorkerInstallEvent) => void): void;
+  addEventListener(type: 'activate', listener: (event: WorkerEvent) => void): void;
+  addEventListener(type: 'fetch', listener: (event: WorkerFetchEvent) => void): void;
 }
 
 const worker = self as unknown as Worker;
 const PAGE = '/';
 const FOLDER = '/console/';
 /** Other applications may have used this origin, and may have caches of their own. */
-const OWN = 'kvd ';
-const NAME = `${OWN}${FILES.join(' ')}`;
+const CACHE_PREFIX = 'kvd ';
+const CACHE_NAME = `${CACHE_PREFIX}${FILES.join(' ')}`;
 /** A replica that has not sent the page within this time is paused, or its machine is down. */
 const WAIT_MS = 1_500;
 
 worker.addEventListener('install', (event) => {
   void event.addRoutes?.({ condition: { urlPattern: '/v1/*' }, source: 'network' });
-  event.waitUntil(keepAll().then(() => worker.skipWaiting()));
+  event.waitUntil(precache().then(() => worker.skipWaiting()));
 });
 
-worker.addEventListener('activate', (event) => event.waitUntil(dropOthers()));
+worker.addEventListener('activate', (event) => event.waitUntil(deleteOldCaches()));
 
 worker.addEventListener('fetch', (event) => {
   const { request } = event;
@@ -52,8 +52,8 @@ worker.addEventListener('fetch', (event) => {
   else if (FILES.includes(pathname.slice(FOLDER.length))) event.respondWith(fileFor(request));
 });
 
-async function keepAll(): Promise<void> {
-  const cache = await caches.open(NAME);
+async function precache(): Promise<void> {
+  const cache = await caches.open(CACHE_NAME);
   const page = await fetch(PAGE, { headers: { Accept: 'text/html' } });
   if (!page.ok) throw new Error(`status ${page.status}`);
   await cache.put(PAGE, page);
@@ -61,38 +61,39 @@ async function keepAll(): Promise<void> {
 }
 
 /** Deletes the caches of earlier releases. */
-async function dropOthers(): Promise<void> {
+async function deleteOldCaches(): Promise<void> {
   const names = await caches.keys();
-  const old = names.filter((name) => name.startsWith(OWN) && name !== NAME);
+  const old = names.filter((name) => name.startsWith(CACHE_PREFIX) && name !== CACHE_NAME);
   await Promise.all(old.map((name) => caches.delete(name)));
 }
 
-async function keptFor(request: Request | string): Promise<Response | undefined> {
-  return (await caches.open(NAME)).match(request, { ignoreVary: true, ignoreSearch: true });
+async function cachedResponse(request: Request | string): Promise<Response | undefined> {
+  return (await caches.open(CACHE_NAME)).match(request, { ignoreVary: true, ignoreSearch: true });
 }
 
 async function fileFor(request: Request): Promise<Response> {
-  return (await keptFor(request)) ?? fetch(request);
+  return (await cachedResponse(request)) ?? fetch(request);
 }
 
-async function pageFor(event: Fetch): Promise<Response> {
-  const kept = await keptFor(PAGE);
+async function pageFor(event: WorkerFetchEvent): Promise<Response> {
+  const cached = await cachedResponse(PAGE);
   const sent = fetch(event.request);
-  if (kept === undefined) return sent;
+  if (cached === undefined) return sent;
   const copy = sent.then((page) => page.clone());
-  event.waitUntil(copy.then((page) => compare(page, kept.clone())).catch(() => {}));
-  const late = new Promise<Response>((resolve) => setTimeout(resolve, WAIT_MS, kept));
-  return Promise.race([sent.catch(() => kept), late]);
+  event.waitUntil(copy.then((page) => revalidate(page, cached.clone())).catch(() => {}));
+  const late = new Promise<Response>((resolve) => setTimeout(resolve, WAIT_MS, cached));
+  return Promise.race([sent.catch(() => cached), late]);
 }
 
 /**
  * Refreshes the cached response, which may list different members than before. If another application has taken over
  * the address, this worker unregisters itself.
  */
-async function compare(page: Response, kept: Response): Promise<void> {
+async function revalidate(page: Response, cached: Response): Promise<void> {
   if (!page.ok) return;
   const copy = page.clone();
   const text = await page.text();
-  if (text === (await kept.text())) await (await caches.open(NAME)).put(PAGE, copy);
-  else if (!text.includes(FOLDER)) await Promise.all([caches.delete(NAME), worker.registration.unregister()]);
+  if (text === (await cached.text())) await (await caches.open(CACHE_NAME)).put(PAGE, copy);
+  else if (!text.includes(FOLDER))
+    await Promise.all([caches.delete(CACHE_NAME), worker.registration.unregister()]);
 }

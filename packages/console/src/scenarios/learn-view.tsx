@@ -2,19 +2,19 @@
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect } from 'preact/hooks';
 import { Button, Help, Problem } from '../parts/basics.js';
-import { useAttempt } from '../parts/hooks.js';
+import { useAsyncTask } from '../parts/hooks.js';
 import { directionOf, StepButtons, usePlayer } from '../protocol/player.js';
 import { hrefOf, route } from '../state/route.js';
-import { TryLive } from './cuts-view.js';
+import { TryLive } from './partitions-view.js';
 import { type Lesson, lessons, loadLessons, type Moment, type Question } from './lesson.js';
 import { MomentView } from './moment-view.js';
 
 /** The autoplay delay: a fixed time to look at the diagram, plus reading time per character. */
-const LOOK_MS = 3_000;
+const BASE_DWELL_MS = 3_000;
 const LETTER_MS = 45;
 
 export function LearnView() {
-  const { problem, run } = useAttempt(
+  const { problem, run } = useAsyncTask(
     () => 'The lessons could not be fetched. Load the page again when the replica answers.',
   );
   useEffect(() => run(loadLessons), []);
@@ -73,7 +73,7 @@ function LessonView({ lesson: { name, title, about, moments }, next }: LessonVie
     const { sentence, why, question } = moments[place] as Moment;
     return question !== null && !(place in answers.value)
       ? null
-      : LOOK_MS + LETTER_MS * (sentence.length + why.length);
+      : BASE_DWELL_MS + LETTER_MS * (sentence.length + why.length);
   });
   useArrowKeys((by) => player.go(player.at.value + by));
   const at = player.at.value;

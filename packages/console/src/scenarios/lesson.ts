@@ -69,7 +69,7 @@ export const lessons = signal<readonly Lesson[] | null>(null);
 /** @throws TypeError if the replica does not respond */
 export async function loadLessons(): Promise<void> {
   if (lessons.value !== null) return;
-  const { default: told } = await import('./lessons.json', { with: { type: 'json' } });
+  const { default: loaded } = await import('./lessons.json', { with: { type: 'json' } });
   // lessons.test.ts in packages/sim checks the type, so that a new kind of file can still be written.
-  lessons.value = told as unknown as readonly Lesson[];
+  lessons.value = loaded as unknown as readonly Lesson[];
 }

@@ -68,7 +68,7 @@ export function DisksView({ now: { replicas, chosen }, before, title }: DisksPro
           </tbody>
         </table>
       </div>
-      <Words />
+      <Legend />
     </section>
   );
 }
@@ -119,7 +119,7 @@ function Logged({ value, ballot, isKnown }: LogEntry) {
   );
 }
 
-function Words() {
+function Legend() {
   return (
     <p class="legend">
       <Term help="A numbered place in the log. All replicas must agree on what is in it.">slot</Term>
@@ -139,7 +139,7 @@ function Words() {
 
 // The messages sent since the previous moment, and the responses to clients. Heartbeats are omitted.
 
-const SAYS: Readonly<Record<string, (message: LessonMessage) => string>> = {
+const MESSAGE_TEXTS: Readonly<Record<string, (message: LessonMessage) => string>> = {
   prepare: ({ ballot }) => `“Promise me ballot ${ballot}, and tell me what you have accepted.”`,
   promise: ({ ballot }) => `“I promise ${ballot}, and this is what I have accepted.”`,
   nack: () => '“No: I have promised a higher ballot.”',
@@ -161,7 +161,7 @@ function Messages({ messages, replicas }: Moment) {
             <Arrows ids={ids} {...message} />
             <p>
               Replica {message.from} to {message.to.join(' and ')}:{' '}
-              {SAYS[message.message]?.(message) ?? message.message}
+              {MESSAGE_TEXTS[message.message]?.(message) ?? message.message}
               {message.lost.length > 0 && (
                 <em>
                   {' '}

@@ -4,13 +4,13 @@
  */
 import { type Finding, findings, type ReplicaHealth } from '@kvd/health';
 import { computed, effect, signal } from '@preact/signals';
-import { asked, isCutOff, isRefusal, reach } from '../api/call.js';
+import { asked, isCutOff, isRefusal, reachability } from '../api/call.js';
 import { serverEvents } from '../api/streams.js';
 import type { Leadership, Member, ReplicaEvent, Status } from '../api/types.js';
 import type { Step } from '../protocol/step.js';
-import { goOnWith, ownCluster, readStatus, remember, remembered } from './identity.js';
-import { hearSteps, pastElections } from './live-steps.js';
-import { local, lookForLocal, processOf } from './local.js';
+import { failOverTo, ownCluster, readStatus, saveMembership, savedMembership } from './failover.js';
+import { receiveSteps, pastElections } from './live-steps.js';
+import { local, refreshLocalCluster, processOf } from './local.js';
 import { begin, hasProblem, isAdmin } from './session.js';
 
 const RETRY_MS = 1_000;
@@ -25,8 +25,8 @@ const SILENT_MS = 3_500;
 /** A normal leader election takes less time than this. */
 const ELECTION_MS = 1_500;
 /** The pause between searches for a replica that has a leader. */
-const LED_MS = 3_000;
-const LOAD_KEPT = 60;
+const LEADER_SEARCH_MS = 3_000;
+const CPU_SAMPLES_MAX = 60;
 
 export interface Replica {
   readonly id: number;
@@ -77,11 +77,11 @@ export const otherMembers = computed(() => members.value.filter(({ id }) => id !
 /** The most recent leadership, as reported by the leader itself or by its followers. Null if there is no leader. */
 export const leadership = computed<Leadership | null>(() => {
   const all = [...replicas.value.values()].filter(({ silent }) => !silent);
-  const said = all.flatMap(({ last }) =>
+  const reported = all.flatMap(({ last }) =>
     last.leadership && last.leadership.leader > 0 ? [last.leadership] : [],
   );
   const own = all.find(({ id, last }) => last.status?.role === 'leader' && last.leadership?.leader === id);
-  return own?.last.leadership ?? said.sort((a, b) => b.since - a.since)[0] ?? null;
+  return own?.last.leadership ?? reported.sort((a, b) => b.since - a.since)[0] ?? null;
 });
 
 export const problems = computed<readonly Finding[]>(() => {
@@ -101,7 +101,8 @@ export const problems = computed<readonly Finding[]>(() => {
 });
 
 effect(() => {
-  if (servedBy.value > 0 && members.value.length > 0) remember(ownCluster(), servedBy.value, members.value);
+  if (servedBy.value > 0 && members.value.length > 0)
+    saveMembership(ownCluster(), servedBy.value, members.value);
 });
 
 let cutOffSinceMs = 0;
@@ -111,20 +112,20 @@ effect(() => {
 });
 
 /** True if reads may be stale because the current endpoint cannot reach a majority. */
-export const isOld = computed(() => isCutOff.value && nowMs.value - cutOffSinceMs >= ELECTION_MS);
+export const isDataStale = computed(() => isCutOff.value && nowMs.value - cutOffSinceMs >= ELECTION_MS);
 
 effect(() => {
-  if (isOld.value) void goWhereItIsLed();
+  if (isDataStale.value) void failOverToQuorum();
 });
 
 /** A replica without a leader may be partitioned. If another replica has a leader, the page fails over to it. */
-async function goWhereItIsLed(): Promise<void> {
-  while (isOld.peek()) {
+async function failOverToQuorum(): Promise<void> {
+  while (isDataStale.peek()) {
     await sleep(RETRY_MS);
     const others = otherMembers.peek().filter(({ role }) => role !== 'witness');
-    if (document.hidden || !isOld.peek() || others.length === 0) continue;
-    if (await goOnWith(others, ownCluster(), true)) return;
-    await sleep(LED_MS);
+    if (document.hidden || !isDataStale.peek() || others.length === 0) continue;
+    if (await failOverTo(others, ownCluster(), true)) return;
+    await sleep(LEADER_SEARCH_MS);
   }
 }
 
@@ -139,13 +140,13 @@ function healthOf({ id, address, silent, last }: Replica): ReplicaHealth {
   };
 }
 
-function hear(event: ReplicaEvent): void {
+function onReplicaEvent(event: ReplicaEvent): void {
   const old = replicas.value.get(event.id);
   // A silent replica keeps its last status.
   const last = event.silent && old !== undefined ? { ...old.last, silent: true } : event;
   const named = members.value.find(({ id }) => id === event.id);
   const address = event.status?.address ?? old?.address ?? named?.address ?? '';
-  const cpu = [...(old?.cpu ?? []), event.load?.cpu ?? 0].slice(-LOAD_KEPT);
+  const cpu = [...(old?.cpu ?? []), event.load?.cpu ?? 0].slice(-CPU_SAMPLES_MAX);
   const all = new Map(replicas.value).set(event.id, {
     id: event.id,
     address,
@@ -154,7 +155,7 @@ function hear(event: ReplicaEvent): void {
     last,
     cpu,
   });
-  if (old !== undefined && old.silent !== event.silent && local.value !== null) void lookForLocal();
+  if (old !== undefined && old.silent !== event.silent && local.value !== null) void refreshLocalCluster();
   const ids = new Set((event.status?.members ?? []).map(({ id }) => id));
   if (event.status?.role === 'leader' && ids.size > 0)
     for (const id of all.keys()) if (!ids.has(id)) all.delete(id);
@@ -170,22 +171,22 @@ export async function follow(signal: AbortSignal): Promise<void> {
     const from = asked.peek();
     try {
       const status = await readStatus(true, signal);
-      learn(status);
+      applyStatus(status);
       // No replica had responded before, so start the session again.
       if (hasProblem()) await begin();
-      if (status.local === true && isAdmin.value) void lookForLocal();
+      if (status.local === true && isAdmin.value) void refreshLocalCluster();
       if (isAdmin.value) await listen(signal);
       else await poll(signal);
       if (signal.aborted) return;
       // The replica closed the stream. The next server to respond at that address may be a different one.
-      reach.value = 'silent';
+      reachability.value = 'silent';
     } catch (error) {
       if (signal.aborted) return;
       // Authentication has been enabled, or this token is no longer valid.
       if (isRefusal(error, 401) || isRefusal(error, 403)) await begin();
       else if (asked.peek() === from) {
-        if (reach.peek() === 'open') reach.value = 'silent';
-        if (!(await goOn())) connection.value = 'lost';
+        if (reachability.peek() === 'open') reachability.value = 'silent';
+        if (!(await failOver())) connection.value = 'lost';
       }
     }
     await sleep(connection.value === 'lost' ? RETRY_MS : PAUSE_MS);
@@ -193,42 +194,42 @@ export async function follow(signal: AbortSignal): Promise<void> {
 }
 
 /** Fails over from the unresponsive replica to another one. */
-async function goOn(): Promise<boolean> {
-  const known = members.value.length === 0 ? (remembered()?.members ?? []) : members.value;
+async function failOver(): Promise<boolean> {
+  const known = members.value.length === 0 ? (savedMembership()?.members ?? []) : members.value;
   const others = known.filter(({ id }) => id !== askedId.value);
-  const clusterId = ownCluster() || (remembered()?.clusterId ?? '');
+  const clusterId = ownCluster() || (savedMembership()?.clusterId ?? '');
   const witnesses = others.filter(({ role }) => role === 'witness');
   const full = others.filter(({ role }) => role !== 'witness');
-  return (await goOnWith(full, clusterId)) || (await goOnWith(witnesses, clusterId));
+  return (await failOverTo(full, clusterId)) || (await failOverTo(witnesses, clusterId));
 }
 
 /** Makes this replica the current endpoint. Returns false if it does not respond or belongs to another cluster. */
-export function turnTo(member: Member): Promise<boolean> {
-  return goOnWith([member], ownCluster());
+export function switchToMember(member: Member): Promise<boolean> {
+  return failOverTo([member], ownCluster());
 }
 
 /** Shows one replica's view of the cluster until all replicas have reported their own state. */
-function learn(status: Status): void {
+function applyStatus(status: Status): void {
   askedId.value = status.id;
-  servedBy.value ||= asked.peek() === '' ? status.id : (remembered()?.servedBy ?? status.id);
+  servedBy.value ||= asked.peek() === '' ? status.id : (savedMembership()?.servedBy ?? status.id);
   isCutOff.value = !status.ready;
   for (const member of status.members ?? [])
-    if (!(replicas.value.has(member.id) && member.connected)) hear(seenFrom(status, member));
+    if (!(replicas.value.has(member.id) && member.connected)) onReplicaEvent(seenFrom(status, member));
 }
 
 async function listen(signal: AbortSignal): Promise<void> {
   const silence = new AbortController();
-  const give = (): number => setTimeout(() => silence.abort(), SILENT_MS);
-  let timer = give();
+  const startSilenceTimer = (): number => setTimeout(() => silence.abort(), SILENT_MS);
+  let timer = startSilenceTimer();
   try {
     await serverEvents(
       '/v1/live',
       AbortSignal.any([signal, silence.signal]),
       (type, data) => {
         clearTimeout(timer);
-        timer = give();
-        if (type === 'replica') hear(data as ReplicaEvent);
-        if (type === 'steps') hearSteps(data as Step[]);
+        timer = startSilenceTimer();
+        if (type === 'replica') onReplicaEvent(data as ReplicaEvent);
+        if (type === 'steps') receiveSteps(data as Step[]);
         if (type === 'elections') pastElections.value = data as Step[];
       },
       () => (connection.value = 'open'),
@@ -241,8 +242,9 @@ async function listen(signal: AbortSignal): Promise<void> {
 async function poll(signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
     const status = await readStatus(true, signal);
-    hear({ id: status.id, silent: false, status, load: null });
-    for (const member of status.members ?? []) if (member.id !== status.id) hear(seenFrom(status, member));
+    onReplicaEvent({ id: status.id, silent: false, status, load: null });
+    for (const member of status.members ?? [])
+      if (member.id !== status.id) onReplicaEvent(seenFrom(status, member));
     connection.value = 'open';
     await sleep(POLL_MS);
   }
@@ -252,8 +254,13 @@ async function poll(signal: AbortSignal): Promise<void> {
 function seenFrom(status: Status, { id, address, role, connected }: Member): ReplicaEvent {
   const { leader } = status;
   if (id === status.id) return { id, silent: false, status, load: null };
-  const does = role === 'voter' ? (id === leader ? 'leader' : 'follower') : role;
-  return { id, silent: !connected, status: { id, address, role: does, ready: true, leader }, load: null };
+  const statusRole = role === 'voter' ? (id === leader ? 'leader' : 'follower') : role;
+  return {
+    id,
+    silent: !connected,
+    status: { id, address, role: statusRole, ready: true, leader },
+    load: null,
+  };
 }
 
 export function sleep(ms: number): Promise<void> {

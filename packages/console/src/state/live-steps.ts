@@ -6,7 +6,7 @@ import { StepOrder } from '@kvd/replica/order';
 import { signal } from '@preact/signals';
 import type { Step } from '../protocol/step.js';
 
-const LOOK_MS = 50;
+const FLUSH_MS = 50;
 
 const order = new StepOrder<Step>();
 const listeners = new Set<(steps: readonly Step[]) => void>();
@@ -22,13 +22,13 @@ export function onSteps(listener: (steps: readonly Step[]) => void): () => void 
 export const pastElections = signal<readonly Step[]>([]);
 
 /** Adds steps that a replica has reported. */
-export function hearSteps(steps: readonly Step[]): void {
+export function receiveSteps(steps: readonly Step[]): void {
   order.add(steps, performance.now());
-  timer ||= setTimeout(tell, LOOK_MS);
+  timer ||= setTimeout(flush, FLUSH_MS);
 }
 
-function tell(): void {
+function flush(): void {
   const steps = order.take(performance.now());
-  timer = order.isEmpty ? 0 : setTimeout(tell, LOOK_MS);
+  timer = order.isEmpty ? 0 : setTimeout(flush, FLUSH_MS);
   if (steps.length > 0) for (const listener of listeners) listener(steps);
 }

@@ -4,7 +4,7 @@ import { call, callJson } from '../api/call.js';
 
 export type Process = 'running' | 'stopped' | 'paused' | 'cut-off';
 
-export interface Local {
+export interface LocalClusterInfo {
   /** Where `kvctl cluster` keeps the cluster. Absent: the replica is of an older release. */
   readonly directory?: string;
   readonly replicas: readonly {
@@ -20,23 +20,23 @@ export interface Local {
 export type Fault = 'kill' | 'restart' | 'pause' | 'resume' | 'cut-off' | 'reconnect' | 'wipe';
 
 /** Null if this is not a local test cluster. */
-export const local = signal<Local | null>(null);
+export const local = signal<LocalClusterInfo | null>(null);
 
 /** The process of a replica; undefined: it is not known. */
 export function processOf(id: number): Process | undefined {
   return local.value?.replicas.find((replica) => replica.id === id)?.state;
 }
 
-export async function lookForLocal(): Promise<void> {
+export async function refreshLocalCluster(): Promise<void> {
   try {
-    local.value = await callJson<Local>('/v1/local');
+    local.value = await callJson<LocalClusterInfo>('/v1/local');
   } catch {
     // Keep the previous value: the cluster is still local while its replica restarts.
   }
 }
 
 /** @throws ApiError */
-export async function inflict(request: object): Promise<void> {
+export async function injectFault(request: object): Promise<void> {
   await call('/v1/local', { method: 'POST', body: request });
-  await lookForLocal();
+  await refreshLocalCluster();
 }

@@ -7,9 +7,9 @@ import { type Bytes, encoded } from '../api/bytes.js';
 
 const hash = signal(location.hash);
 /** True once the user has navigated since the page was loaded. */
-export const hasMoved = signal(false);
+export const hasNavigated = signal(false);
 addEventListener('hashchange', () => {
-  hasMoved.value = true;
+  hasNavigated.value = true;
   hash.value = location.hash;
 });
 

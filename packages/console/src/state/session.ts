@@ -1,9 +1,9 @@
 /** The login session: the token that this page uses, and its permissions. */
 import { computed, signal } from '@preact/signals';
 import { type Bytes, bytesIn } from '../api/bytes.js';
-import { callJson, isCutOff, isRefusal, reach, sentenceOf, token } from '../api/call.js';
+import { callJson, isCutOff, isRefusal, reachability, errorMessageOf, token } from '../api/call.js';
 import type { Auth, RangeFields } from '../api/types.js';
-import { goOnWith, readStatus, remembered } from './identity.js';
+import { failOverTo, readStatus, savedMembership } from './failover.js';
 import { isIn, type KeyRange, type Span, spanOf, spansWithin } from './key-range.js';
 
 export type Session =
@@ -13,32 +13,36 @@ export type Session =
   /** `problem` is the error if the permissions could not be read, for example without a quorum; otherwise empty. */
   | { readonly phase: 'in'; readonly auth: Auth; readonly problem: string };
 
-const PATIENCE_MS = 1_000;
+const STATUS_TIMEOUT_MS = 1_000;
 
 export const session = signal<Session>({ phase: 'asking' });
 
 /** The token's permissions, as reported by the replica. Undefined until the page is logged in. */
-const rights = computed(() => (session.value.phase === 'in' ? session.value.auth : undefined));
+const permissions = computed(() => (session.value.phase === 'in' ? session.value.auth : undefined));
 
 /** The name of the token in use. Undefined if authentication is disabled or the page is not logged in. */
-export const tokenName = computed(() => (rights.value?.enabled ? (rights.value.name ?? '') : undefined));
+export const tokenName = computed(() =>
+  permissions.value?.enabled ? (permissions.value.name ?? '') : undefined,
+);
 
 /** Whether this page may see live replica activity, members and tokens. */
-export const isAdmin = computed(() => rights.value?.enabled === false || rights.value?.admin === true);
+export const isAdmin = computed(
+  () => permissions.value?.enabled === false || permissions.value?.admin === true,
+);
 
 /** The root prefixes of the Data view: those that the token may read, or all keys. */
 export const readable = computed<readonly Bytes[]>(() => {
-  if (rights.value === undefined || isAdmin.value) return [''];
-  const all = (rights.value.grants ?? []).map((grant) => bytesIn(grant, 'prefix'));
+  if (permissions.value === undefined || isAdmin.value) return [''];
+  const all = (permissions.value.grants ?? []).map((grant) => bytesIn(grant, 'prefix'));
   const widest = all.filter((one) => !all.some((other) => other !== one && one.startsWith(other)));
   return [...new Set(widest)].sort();
 });
 
 /** The token's permissions on ranges that are not prefixes. */
-const ranges = computed(() => rangesIn(rights.value?.ranges));
+const ranges = computed(() => rangesIn(permissions.value?.ranges));
 
 const writable = computed<readonly Span[]>(() => [
-  ...(rights.value?.grants ?? [])
+  ...(permissions.value?.grants ?? [])
     .filter(({ access }) => access === 'write')
     .map((grant) => spanOf(bytesIn(grant, 'prefix'))),
   ...ranges.value.filter(({ access }) => access !== 'read'),
@@ -98,17 +102,17 @@ export async function begin(): Promise<void> {
     const { needsToken = false, ready } = await readStatus(false);
     isCutOff.value = !ready;
     const auth = needsToken ? await callJson<Auth>('/v1/auth') : { enabled: false };
-    const isStranger = auth.enabled && auth.name === undefined;
-    session.value = isStranger ? tokenNeeded() : { phase: 'in', auth, problem: '' };
+    const isUnauthenticated = auth.enabled && auth.name === undefined;
+    session.value = isUnauthenticated ? tokenNeeded() : { phase: 'in', auth, problem: '' };
   } catch (error) {
     // The token of a user who is logging in must not be sent to another cluster.
-    if (reach.peek() === 'foreign' && session.peek().phase !== 'in') {
-      session.value = { phase: 'token-needed', refusal: `${sentenceOf(error)}: load the page again` };
+    if (reachability.peek() === 'foreign' && session.peek().phase !== 'in') {
+      session.value = { phase: 'token-needed', refusal: `${errorMessageOf(error)}: load the page again` };
       return;
     }
     session.value = isRefusal(error, 401)
       ? tokenNeeded()
-      : { phase: 'in', auth: { enabled: false }, problem: sentenceOf(error) };
+      : { phase: 'in', auth: { enabled: false }, problem: errorMessageOf(error) };
   }
 }
 
@@ -117,12 +121,12 @@ export async function begin(): Promise<void> {
  * member list.
  */
 async function findReplica(): Promise<void> {
-  const known = remembered();
+  const known = savedMembership();
   if (known === null) return;
   try {
-    await readStatus(false, AbortSignal.timeout(PATIENCE_MS));
+    await readStatus(false, AbortSignal.timeout(STATUS_TIMEOUT_MS));
   } catch {
-    await goOnWith(
+    await failOverTo(
       known.members.filter(({ id }) => id !== known.servedBy),
       known.clusterId,
     );
@@ -137,7 +141,7 @@ function tokenNeeded(): Session {
 }
 
 /** Logs in with a token. Empty: logs out. */
-export async function showToken(value: string): Promise<void> {
+export async function logIn(value: string): Promise<void> {
   token.value = value.trim();
   if (token.value === '') session.value = tokenNeeded();
   else await begin();

@@ -9,7 +9,7 @@ import {
   type Defined,
   type DraftOf,
   type Fields,
-  manyOf,
+  packed,
   string,
   int64,
   message,
@@ -35,7 +35,7 @@ export function response<F extends Fields>(fields: F): Defined<typeof HEADER & F
 }
 
 export const Empty = define({});
-export const Done = response({});
+export const HeaderOnlyResponse = response({});
 /** Names a member or a lease. */
 export const ById = define({ ID: int64(1) });
 
@@ -160,7 +160,7 @@ export const WatchCreateRequest = define({
   range_end: bytes(2),
   start_revision: whole(3),
   progress_notify: bool(4),
-  filters: manyOf(5, ['NOPUT', 'NODELETE']),
+  filters: packed(5, ['NOPUT', 'NODELETE']),
   prev_kv: bool(6),
   watch_id: whole(7),
   fragment: bool(8),

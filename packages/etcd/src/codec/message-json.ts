@@ -15,10 +15,11 @@ export function toJson(type: AnyMessage, message: unknown): Values {
     const value = (message as Values)[field.name];
     if (value === undefined || value === null) continue;
     const isList = field.repeated || field.kind === 'packed';
-    const told = isList
+    const converted = isList
       ? (value as readonly unknown[]).map((each) => valueToJson(field, each))
       : valueToJson(field, value);
-    if (isList ? (told as readonly unknown[]).length > 0 : !isDefault(value)) json[field.name] = told;
+    if (isList ? (converted as readonly unknown[]).length > 0 : !isDefault(value))
+      json[field.name] = converted;
   }
   return json;
 }
@@ -88,8 +89,8 @@ function valueFromJson({ name, kind, names, of }: NamedField, value: unknown, de
       return int64Of(name, value);
     case 'enum':
     case 'packed': {
-      const place = typeof value === 'number' ? value : typeof value === 'string' ? names.indexOf(value) : -1;
-      return place < 0 ? refuse(name, `one of ${names.join(', ')}`) : place;
+      const index = typeof value === 'number' ? value : typeof value === 'string' ? names.indexOf(value) : -1;
+      return index < 0 ? refuse(name, `one of ${names.join(', ')}`) : index;
     }
     case 'message':
       return of === null ? value : fromJson(of(), value, depth + 1);

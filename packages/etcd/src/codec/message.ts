@@ -12,7 +12,7 @@ import { checkDepth, ProtoError, ProtoReader, WIRE } from './proto-reader.js';
  */
 const START_BYTES = 1_024;
 /** A buffer up to this size is reused for later messages. */
-const KEPT_BYTES = 64 * 1_024;
+const RETAINED_BYTES_MAX = 64 * 1_024;
 /** The maximum length of a 64-bit varint. */
 const VARINT_BYTES_MAX = 10;
 
@@ -33,14 +33,14 @@ class ProtoWriter {
   take(headRoom = 0): Buffer {
     const taken = Buffer.allocUnsafe(headRoom + this.length);
     this.#buffer.copy(taken, headRoom, this.#start);
-    if (this.#buffer.length > KEPT_BYTES) this.#buffer = Buffer.allocUnsafe(START_BYTES);
+    if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = Buffer.allocUnsafe(START_BYTES);
     this.#start = this.#buffer.length;
     return taken;
   }
 
   /** Writes any safe integer. */
   varint(value: number): void {
-    this.#makeRoom(VARINT_BYTES_MAX);
+    this.#reserve(VARINT_BYTES_MAX);
     if (value >= 0 && value < 0x80) {
       this.#buffer[--this.#start] = value;
       return;
@@ -65,14 +65,14 @@ class ProtoWriter {
   }
 
   bytes(value: Uint8Array): void {
-    this.#makeRoom(value.length);
+    this.#reserve(value.length);
     this.#start -= value.length;
     this.#buffer.set(value, this.#start);
   }
 
   text(value: string): void {
     const length = Buffer.byteLength(value);
-    this.#makeRoom(length);
+    this.#reserve(length);
     this.#start -= length;
     this.#buffer.write(value, this.#start);
   }
@@ -85,7 +85,7 @@ class ProtoWriter {
     this.bytes(Uint8Array.from(bytes));
   }
 
-  #makeRoom(bytes: number): void {
+  #reserve(bytes: number): void {
     if (this.#start >= bytes) return;
     const larger = Buffer.allocUnsafe(Math.max(this.#buffer.length * 2, this.length + bytes));
     const start = larger.length - this.length;
@@ -161,7 +161,7 @@ export const oneOf = (number: number, names: readonly string[]): Field<number> =
 /** A 32-bit integer. In JSON it is a number, like an enum without names. */
 export const short = (number: number): Field<number> => field(number, 'enum', 0);
 /** A packed repeated field of integers or enums, encoded as one length-delimited field. */
-export const manyOf = (number: number, names: readonly string[]): Field<readonly number[]> =>
+export const packed = (number: number, names: readonly string[]): Field<readonly number[]> =>
   field(number, 'packed', NONE, { names });
 /** `of` may be a function, for mutually recursive message types. */
 export const message = <Read, Written>(
@@ -176,7 +176,7 @@ export const messages = <Read, Written>(
   field(number, 'message', NONE, { of: () => of, repeated: true });
 export const strings = (number: number): Field<readonly string[]> =>
   field(number, 'string', NONE, { repeated: true });
-export const manyBytes = (number: number): Field<readonly Buffer[], readonly Uint8Array[]> =>
+export const repeatedBytes = (number: number): Field<readonly Buffer[], readonly Uint8Array[]> =>
   field(number, 'bytes', NONE, { repeated: true });
 
 export interface NamedField extends AnyField {

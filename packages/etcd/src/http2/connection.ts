@@ -6,16 +6,16 @@
  * responses by backpressure, which stops dispatching the client's further calls.
  */
 import type { Socket } from 'node:net';
-import { Calls } from './calls.js';
+import { CallLimiter } from './call-limiter.js';
 import { FrameReader } from './frame-reader.js';
 import { FRAME_BYTES_MAX, settingsIn, WINDOW_MAX, withoutPadding } from './frame-rules.js';
 import { ERROR, FLAG, FRAME, frame, numberFrame, SETTING, settingsFrame, STREAM_WINDOW } from './frames.js';
 import type { HeaderFields } from './header-rules.js';
 import { HEADER_BYTES_MAX, type HeaderMap, HpackReader, Http2Error } from './hpack.js';
-import { Inflow } from './inflow.js';
-import { PastStreams } from './past-streams.js';
-import { PATIENCE, Patience, type PatienceLimits } from './patience.js';
-import { Stream, type StreamMeans } from './stream.js';
+import { InboundFlowControl } from './inflow.js';
+import { ClosedStreams } from './closed-streams.js';
+import { SLOW_READER_LIMITS, SlowReaderDetector, type SlowReaderLimits } from './slow-reader-detector.js';
+import { Stream, type StreamTransport } from './stream.js';
 
 /**
  * The connection-level receive window. It is replenished immediately; otherwise many partially received requests could
@@ -24,19 +24,19 @@ import { Stream, type StreamMeans } from './stream.js';
 const CONNECTION_WINDOW = 16 * 1024 * 1024;
 const STREAMS_MAX = 10_000;
 /** The stream limit until the client has authenticated. */
-const STRANGER_STREAMS_MAX = 256;
+const UNAUTHENTICATED_STREAMS_MAX = 256;
 /**
  * While more than this is buffered for writing in the socket, the server stops reading from it. The first limit is for
  * authenticated clients, the second for all others.
  */
 const UNREAD_BYTES_MAX = 4 * 1024 * 1024;
-const STRANGER_UNREAD_BYTES_MAX = 16 * 1024;
+const UNAUTHENTICATED_UNREAD_BYTES_MAX = 16 * 1024;
 /** While more than this waits for the client to read it, no further calls are dispatched. */
 const WAITING_BYTES_MAX = 16 * 1024 * 1024;
 /** Clients change the initial window of all streams a few times as they estimate the network's bandwidth. */
 const RESIZES_MAX = 1_000;
 /** How long a client that violated the protocol has to read the GOAWAY frame that says why. */
-const FAREWELL_MS = 1_000;
+const GOAWAY_GRACE_MS = 1_000;
 
 const NOTHING = Buffer.alloc(0);
 const SETTINGS = settingsFrame([
@@ -45,51 +45,56 @@ const SETTINGS = settingsFrame([
 ]);
 const SETTINGS_ACK = frame(FRAME.settings, FLAG.ack, 0, NOTHING);
 
-export class Http2Connection implements StreamMeans {
+export class Http2Connection implements StreamTransport {
   readonly #socket: Socket;
   readonly #onStream: (stream: Stream, headers: HeaderMap) => void;
   readonly #streams = new Map<number, Stream>();
-  readonly #past = new PastStreams();
+  readonly #past = new ClosedStreams();
   readonly #hpack = new HpackReader();
   readonly #frames = new FrameReader({
     onHeaders: (stream, isLast, block) => this.#onHeaders(stream, isLast, this.#hpack.read(block)),
     onFrame: (type, flags, stream, content) => this.#onFrame(type, flags, stream, content),
   });
   /** Streams opened by the chunk that is currently being read. */
-  #begun: Stream[] = [];
+  #newStreams: Stream[] = [];
   /** The header block that was incomplete at the last periodic check. */
   #slowHeaders: object | null = null;
-  readonly #inflow = new Inflow((stream, bytes) => this.write(numberFrame(FRAME.window, stream.id, bytes)));
+  readonly #inflow = new InboundFlowControl((stream, bytes) =>
+    this.write(numberFrame(FRAME.window, stream.id, bytes)),
+  );
   #sendWindow = STREAM_WINDOW;
   #streamWindow = STREAM_WINDOW;
   #resizes = 0;
   /** Bytes received since the last connection-level WINDOW_UPDATE. */
   #received = 0;
   /** Streams with data that is blocked by the connection's send window, in round-robin order. */
-  readonly #heldUp = new Set<Stream>();
+  readonly #blockedStreams = new Set<Stream>();
   /** The total bytes, across all streams, that are waiting for a send window. */
   #waitingBytes = 0;
-  readonly #calls = new Calls(() => this.hasRoom);
+  readonly #calls = new CallLimiter(() => this.hasRoom);
   frameBytesMax = FRAME_BYTES_MAX;
   #out: Buffer[] = [];
   #isClosing = false;
   /** True once the client has violated the protocol. */
   #isBroken = false;
 
-  #streamsMax = STRANGER_STREAMS_MAX;
-  #unreadBytesMax = STRANGER_UNREAD_BYTES_MAX;
+  #streamsMax = UNAUTHENTICATED_STREAMS_MAX;
+  #unreadBytesMax = UNAUTHENTICATED_UNREAD_BYTES_MAX;
   /** Bytes written to the socket: the payload of DATA frames, and the total. */
   #dataBytes = 0;
   #sentBytes = 0;
-  readonly #patience: readonly [Patience, Patience];
+  readonly #slowReaderDetectors: readonly [SlowReaderDetector, SlowReaderDetector];
 
   constructor(
     socket: Socket,
     onStream: (stream: Stream, headers: HeaderMap) => void,
-    patience: PatienceLimits = PATIENCE,
+    slowReaderLimits: SlowReaderLimits = SLOW_READER_LIMITS,
   ) {
     this.#socket = socket;
-    this.#patience = [new Patience(patience), new Patience(patience)];
+    this.#slowReaderDetectors = [
+      new SlowReaderDetector(slowReaderLimits),
+      new SlowReaderDetector(slowReaderLimits),
+    ];
     this.#onStream = onStream;
     this.write(SETTINGS);
     this.write(numberFrame(FRAME.window, 0, CONNECTION_WINDOW - STREAM_WINDOW));
@@ -124,7 +129,7 @@ export class Http2Connection implements StreamMeans {
     const isSlow = openHeaders !== null && openHeaders === this.#slowHeaders;
     this.#slowHeaders = openHeaders;
     const { writableLength } = this.#socket;
-    const [ofStreams, ofSocket] = this.#patience;
+    const [ofStreams, ofSocket] = this.#slowReaderDetectors;
     const isStuck = ofStreams.isOver(this.#waitingBytes, this.#dataBytes);
     if (ofSocket.isOver(writableLength, this.#sentBytes - writableLength) || isStuck || isSlow)
       this.#socket.destroy();
@@ -161,7 +166,7 @@ export class Http2Connection implements StreamMeans {
   }
 
   holdUp(stream: Stream): void {
-    this.#heldUp.add(stream);
+    this.#blockedStreams.add(stream);
   }
 
   keep(stream: Stream, bytes: number): void {
@@ -191,8 +196,8 @@ export class Http2Connection implements StreamMeans {
   #remove(stream: Stream): void {
     this.#streams.delete(stream.id);
     this.#inflow.release(stream);
-    this.#giveBack(0);
-    this.#heldUp.delete(stream);
+    this.#replenishWindow(0);
+    this.#blockedStreams.delete(stream);
     this.#calls.remove(stream);
     stream.close();
     this.#calls.goOn();
@@ -208,7 +213,7 @@ export class Http2Connection implements StreamMeans {
   #onClosed(): void {
     for (const stream of this.#streams.values()) stream.close();
     this.#streams.clear();
-    this.#heldUp.clear();
+    this.#blockedStreams.clear();
     this.#calls.close();
   }
 
@@ -223,14 +228,14 @@ export class Http2Connection implements StreamMeans {
     if (this.#isBroken) return;
     try {
       this.#frames.push(bytes);
-      if (this.#begun.length > 0) this.#tellPauses();
+      if (this.#newStreams.length > 0) this.#notifyPauses();
     } catch (error) {
       this.#isBroken = true;
       this.#frames.clear();
       this.#goAway(error instanceof Http2Error ? error.code : ERROR.protocol);
       this.#flush();
       this.#socket.destroySoon();
-      setTimeout(() => this.#socket.destroy(), FAREWELL_MS).unref();
+      setTimeout(() => this.#socket.destroy(), GOAWAY_GRACE_MS).unref();
       if (!(error instanceof Http2Error)) throw error;
     }
   }
@@ -265,7 +270,7 @@ export class Http2Connection implements StreamMeans {
     // A client that gets GOAWAY sends its latest requests again elsewhere (RFC 9113, 6.8).
     if (this.#isClosing) return;
     this.#past.open(id);
-    const refusal = this.#whyRefused(headers);
+    const refusal = this.#refusalCode(headers);
     if (refusal !== ERROR.none) return this.#reset(id, refusal, isLast);
     const stream = new Stream(id, this.#streamWindow, this);
     const length = headers.map.get('content-length');
@@ -273,16 +278,16 @@ export class Http2Connection implements StreamMeans {
     this.#streams.set(id, stream);
     this.#onStream(stream, headers.map);
     if (isLast) this.#endRemote(stream);
-    else this.#begun.push(stream);
+    else this.#newStreams.push(stream);
   }
 
-  #tellPauses(): void {
-    for (const stream of this.#begun)
+  #notifyPauses(): void {
+    for (const stream of this.#newStreams)
       if (!stream.isRemoteEnded && !stream.isClosed) stream.handler?.onPause?.();
-    this.#begun = [];
+    this.#newStreams = [];
   }
 
-  #whyRefused(headers: HeaderFields): number {
+  #refusalCode(headers: HeaderFields): number {
     if (!headers.areOfRequest) return ERROR.protocol;
     return this.#streams.size >= this.#streamsMax ? ERROR.refused : ERROR.none;
   }
@@ -295,7 +300,7 @@ export class Http2Connection implements StreamMeans {
   }
 
   #onData(flags: number, id: number, content: Buffer): void {
-    this.#giveBack(content.length);
+    this.#replenishWindow(content.length);
     const isLast = (flags & FLAG.endStream) !== 0;
     const stream = this.#streams.get(id);
     if (stream === undefined) {
@@ -346,7 +351,7 @@ export class Http2Connection implements StreamMeans {
   }
 
   /** Replenishes the connection's receive window for the bytes that have arrived, in batches instead of per frame. */
-  #giveBack(bytes: number): void {
+  #replenishWindow(bytes: number): void {
     this.#received += bytes;
     if (this.#received < CONNECTION_WINDOW / 4 || this.#inflow.isFull) return;
     this.write(numberFrame(FRAME.window, 0, this.#received));
@@ -397,9 +402,9 @@ export class Http2Connection implements StreamMeans {
 
   /** Serves streams round-robin, so that a long response does not hold up short ones. */
   #flushStreams(): void {
-    for (const stream of this.#heldUp) {
+    for (const stream of this.#blockedStreams) {
       if (this.#sendWindow === 0) break;
-      this.#heldUp.delete(stream);
+      this.#blockedStreams.delete(stream);
       stream.flush();
     }
     this.#calls.goOn();

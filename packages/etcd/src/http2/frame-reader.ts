@@ -23,7 +23,7 @@ interface OpenHeaders {
 export class FrameReader {
   readonly #handler: FrameHandler;
   #waiting: Buffer = NOTHING;
-  #isGreeted = false;
+  #hasPreface = false;
   /** Headers that do not end in their first frame. */
   #open: OpenHeaders | null = null;
 
@@ -50,11 +50,11 @@ export class FrameReader {
   /** Reads all complete frames. Returns where the first incomplete one begins. */
   #read(all: Buffer): number {
     let at = 0;
-    if (!this.#isGreeted) {
+    if (!this.#hasPreface) {
       if (all.length < PREFACE.length) return 0;
       if (!all.subarray(0, PREFACE.length).equals(PREFACE))
         throw new Http2Error(ERROR.protocol, 'no preface');
-      this.#isGreeted = true;
+      this.#hasPreface = true;
       at = PREFACE.length;
     }
     while (all.length - at >= FRAME_HEADER_BYTES) {

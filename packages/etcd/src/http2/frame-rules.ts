@@ -11,8 +11,8 @@ const FRAME_BYTES_LIMIT = 2 ** 24 - 1;
 const PRIORITY_BYTES = 5;
 
 /** Frames that belong to the connection. They are on stream 0, and all others are not. */
-const OF_CONNECTION: ReadonlySet<number> = new Set([FRAME.settings, FRAME.ping, FRAME.goAway]);
-const OF_BOTH: ReadonlySet<number> = new Set([FRAME.window]);
+const CONNECTION_FRAMES: ReadonlySet<number> = new Set([FRAME.settings, FRAME.ping, FRAME.goAway]);
+const CONNECTION_OR_STREAM_FRAMES: ReadonlySet<number> = new Set([FRAME.window]);
 const SIZES: ReadonlyMap<number, number> = new Map([
   [FRAME.priority, PRIORITY_BYTES],
   [FRAME.reset, 4],
@@ -25,7 +25,7 @@ export function checkFrame(type: number, flags: number, stream: number, content:
   // Unknown frame types are ignored.
   if (type > FRAME.continuation) return;
   if (type === FRAME.push) throw new Http2Error(ERROR.protocol, 'clients push nothing');
-  if ((stream === 0) !== OF_CONNECTION.has(type) && !OF_BOTH.has(type))
+  if ((stream === 0) !== CONNECTION_FRAMES.has(type) && !CONNECTION_OR_STREAM_FRAMES.has(type))
     throw new Http2Error(ERROR.protocol, `a frame of type ${type} is not for stream ${stream}`);
   const isAck = type === FRAME.settings && (flags & FLAG.ack) !== 0;
   if (content.length !== (isAck ? 0 : (SIZES.get(type) ?? content.length)))

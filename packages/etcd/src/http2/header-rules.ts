@@ -3,9 +3,9 @@ import { STATIC_TABLE } from './hpack-tables.js';
 
 /** The size overhead of each header, in addition to its name and value. */
 const ENTRY_BYTES = 32;
-const REQUEST = new Set([':method', ':scheme', ':path', ':authority', ':protocol']);
+const REQUEST_PSEUDO_HEADERS = new Set([':method', ':scheme', ':path', ':authority', ':protocol']);
 /** Connection-specific headers of HTTP/1.1, which HTTP/2 forbids. */
-const OF_CONNECTION = new Set([
+const CONNECTION_HEADERS = new Set([
   'connection',
   'keep-alive',
   'proxy-connection',
@@ -14,7 +14,7 @@ const OF_CONNECTION = new Set([
 ]);
 /** Names that are known to be valid and need no further check. */
 const PLAIN = new Set(
-  STATIC_TABLE.map(([name]) => name).filter((name) => !name.startsWith(':') && !OF_CONNECTION.has(name)),
+  STATIC_TABLE.map(([name]) => name).filter((name) => !name.startsWith(':') && !CONNECTION_HEADERS.has(name)),
 );
 /** Matches uppercase letters, spaces, control characters and non-ASCII characters. */
 const BAD_NAME = /[^!-9;-@[-~]/;
@@ -32,10 +32,11 @@ export class HeaderFields {
     this.bytes += name.length + value.length + ENTRY_BYTES;
     if (name.startsWith(':')) {
       this.#hasPseudo = true;
-      if (this.#hasRegular || !REQUEST.has(name) || this.map.has(name)) this.#isMalformed = true;
+      if (this.#hasRegular || !REQUEST_PSEUDO_HEADERS.has(name) || this.map.has(name))
+        this.#isMalformed = true;
     } else {
       this.#hasRegular = true;
-      if (!PLAIN.has(name) && !isGood(name, value)) this.#isMalformed = true;
+      if (!PLAIN.has(name) && !isValidHeader(name, value)) this.#isMalformed = true;
     }
     if (BAD_VALUE.test(value)) this.#isMalformed = true;
     this.map.set(name, value);
@@ -51,7 +52,7 @@ export class HeaderFields {
   }
 }
 
-function isGood(name: string, value: string): boolean {
+function isValidHeader(name: string, value: string): boolean {
   if (name === 'te') return value === 'trailers';
-  return name !== '' && !OF_CONNECTION.has(name) && !BAD_NAME.test(name);
+  return name !== '' && !CONNECTION_HEADERS.has(name) && !BAD_NAME.test(name);
 }

@@ -21,8 +21,8 @@ const TABLE_BYTES_MAX = 4_096;
 /** The size overhead of each entry, according to RFC 7541 (4.1). */
 const ENTRY_BYTES = 32;
 /** The maximum number of cached header blocks, and the maximum size of each. */
-const KNOWN_MAX = 16;
-const KNOWN_BYTES_MAX = 512;
+const CACHED_BLOCKS_MAX = 16;
+const CACHED_BLOCK_BYTES_MAX = 512;
 const FIRST_LENGTH = 5;
 const LONGEST_CODE = 30;
 
@@ -39,7 +39,7 @@ export class HpackReader {
   #bytes = 0;
   #bytesMax = TABLE_BYTES_MAX;
   /** A cache of the blocks decoded since the dynamic table last changed. Clients send the same blocks repeatedly. */
-  readonly #known = new Map<string, HeaderFields>();
+  readonly #cache = new Map<string, HeaderFields>();
   #block: Buffer = Buffer.alloc(0);
   #at = 0;
 
@@ -49,8 +49,8 @@ export class HpackReader {
    */
   read(block: Buffer): HeaderFields {
     const text = block.toString('latin1');
-    const known = this.#known.get(text);
-    if (known !== undefined) return known;
+    const cached = this.#cache.get(text);
+    if (cached !== undefined) return cached;
     this.#block = block;
     this.#at = 0;
     let changesTable = false;
@@ -79,8 +79,8 @@ export class HpackReader {
       if (headers.bytes > HEADER_BYTES_MAX)
         throw new Http2Error(ERROR.enhanceYourCalm, 'the headers are too long');
     }
-    if (changesTable || this.#known.size >= KNOWN_MAX) this.#known.clear();
-    if (!changesTable && text.length <= KNOWN_BYTES_MAX) this.#known.set(text, headers);
+    if (changesTable || this.#cache.size >= CACHED_BLOCKS_MAX) this.#cache.clear();
+    if (!changesTable && text.length <= CACHED_BLOCK_BYTES_MAX) this.#cache.set(text, headers);
     return headers;
   }
 

@@ -16,8 +16,8 @@ const LONG_MAX = 8;
 /** The maximum total bytes buffered for unanswered requests. Backpressure starts at half of this. */
 const HELD_BYTES_MAX = 128 * 1024 * 1024;
 
-export class Inflow {
-  readonly #giveRoom: (stream: Stream, bytes: number) => void;
+export class InboundFlowControl {
+  readonly #sendWindowUpdate: (stream: Stream, bytes: number) => void;
   /** Streams that have been granted the large window. */
   readonly #long = new Set<Stream>();
   /** Streams whose message is too long for their window, in FIFO order. */
@@ -26,8 +26,8 @@ export class Inflow {
   /** Bytes held for requests that have arrived completely. They are answered whatever the client sends next. */
   #completeBytes = 0;
 
-  constructor(giveRoom: (stream: Stream, bytes: number) => void) {
-    this.#giveRoom = giveRoom;
+  constructor(sendWindowUpdate: (stream: Stream, bytes: number) => void) {
+    this.#sendWindowUpdate = sendWindowUpdate;
   }
 
   /** While this is true, the connection window is not replenished. */
@@ -92,6 +92,6 @@ export class Inflow {
     const bytes = window - stream.held - stream.room;
     if (bytes < window / 4) return;
     stream.room += bytes;
-    this.#giveRoom(stream, bytes);
+    this.#sendWindowUpdate(stream, bytes);
   }
 }

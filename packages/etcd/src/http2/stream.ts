@@ -26,7 +26,7 @@ export interface StreamHandler {
 }
 
 /** The interface that a stream needs from its connection. */
-export interface StreamMeans {
+export interface StreamTransport {
   write(bytes: Buffer): void;
   /** The connection's send window, in bytes. */
   readonly window: number;
@@ -51,7 +51,7 @@ export interface StreamMeans {
 
 const NOTHING = Buffer.alloc(0);
 /** The memory overhead of a buffered chunk, in addition to its bytes. */
-const PIECE_BYTES = 128;
+const CHUNK_OVERHEAD_BYTES = 128;
 /** The backpressure threshold: with more than this unread on a stream, the client has to read first. */
 const UNREAD_BYTES_MAX = 1024 * 1024;
 
@@ -69,45 +69,45 @@ export class Stream {
   #waiting: Buffer[] = [];
   #waitingBytes = 0;
   #trailers: Buffer | null = null;
-  readonly #means: StreamMeans;
+  readonly #transport: StreamTransport;
   readonly #onClosed = new Set<() => void>();
   #onRead: (() => void) | null = null;
 
   constructor(
     readonly id: number,
     window: number,
-    means: StreamMeans,
+    transport: StreamTransport,
   ) {
     this.window = window;
-    this.#means = means;
+    this.#transport = transport;
   }
 
   get bufferedBytes(): number {
-    return this.#waitingBytes + this.#means.bufferedBytes;
+    return this.#waitingBytes + this.#transport.bufferedBytes;
   }
 
   get hasRoom(): boolean {
-    return this.#means.hasRoom;
+    return this.#transport.hasRoom;
   }
 
   whenRoom(callback: () => void): void {
-    this.#means.whenRoom(callback);
+    this.#transport.whenRoom(callback);
   }
 
   /** True if the client has read most of what was sent, both on this stream and on the connection. */
   get isRead(): boolean {
-    return this.#waitingBytes <= UNREAD_BYTES_MAX && this.#means.hasRoom;
+    return this.#waitingBytes <= UNREAD_BYTES_MAX && this.#transport.hasRoom;
   }
 
   /** Calls back once the client has read most of what was sent. Only one callback can be registered at a time. */
   whenRead(callback: () => void): void {
     this.#onRead = callback;
-    this.#tellRead();
+    this.#notifyDrained();
   }
 
   /** Updates the count of buffered bytes between two calls of `onData()`. */
   keep(bytes: number): void {
-    if (!this.isClosed && !this.isRemoteEnded) this.#means.keep(this, bytes);
+    if (!this.isClosed && !this.isRemoteEnded) this.#transport.keep(this, bytes);
   }
 
   /** Registers a callback for when the stream closes. Returns a function that unregisters it. */
@@ -120,21 +120,21 @@ export class Stream {
   /** `block`: encoded headers. */
   sendHeaders(block: Buffer, isLast: boolean): void {
     if (this.isClosed) return;
-    this.#means.write(this.#headerFrame(block, isLast));
-    if (isLast) this.#means.ended(this);
+    this.#transport.write(this.#headerFrame(block, isLast));
+    if (isLast) this.#transport.ended(this);
   }
 
   /** Sends headers, a message and trailers, in a single write if the windows and the frame size allow it. */
   sendAll(headers: Buffer, message: Buffer, trailers: Buffer): void {
     if (this.isClosed) return;
     const { length } = message;
-    if (length > Math.min(this.window, this.#means.window, this.#means.frameBytesMax)) {
+    if (length > Math.min(this.window, this.#transport.window, this.#transport.frameBytesMax)) {
       this.sendHeaders(headers, false);
       this.sendData(message);
       this.end(trailers);
       return;
     }
-    this.#means.takeWindow(length);
+    this.#transport.takeWindow(length);
     const first = FRAME_HEADER_BYTES + headers.length;
     const second = first + FRAME_HEADER_BYTES + length;
     const bytes = Buffer.allocUnsafe(second + FRAME_HEADER_BYTES + trailers.length);
@@ -144,14 +144,14 @@ export class Stream {
     bytes.set(message, first + FRAME_HEADER_BYTES);
     writeHeader(bytes, second, trailers.length, FRAME.headers, FLAG.endHeaders | FLAG.endStream, this.id);
     bytes.set(trailers, second + FRAME_HEADER_BYTES);
-    this.#means.write(bytes);
-    this.#means.ended(this);
+    this.#transport.write(bytes);
+    this.#transport.ended(this);
   }
 
   sendData(bytes: Buffer): void {
     if (this.isClosed || this.#trailers !== null) return;
     this.#waiting.push(bytes);
-    this.#note(bytes.length + PIECE_BYTES);
+    this.#addWaitingBytes(bytes.length + CHUNK_OVERHEAD_BYTES);
     this.flush();
   }
 
@@ -164,30 +164,30 @@ export class Stream {
 
   /** Sends what the windows allow. */
   flush(): void {
-    const means = this.#means;
+    const transport = this.#transport;
     while (this.#waiting.length > 0 && this.window > 0) {
       const [first = NOTHING] = this.#waiting;
-      const part = means.takeWindow(Math.min(first.length, this.window, means.frameBytesMax));
-      if (part === 0 && first.length > 0) return means.holdUp(this);
+      const part = transport.takeWindow(Math.min(first.length, this.window, transport.frameBytesMax));
+      if (part === 0 && first.length > 0) return transport.holdUp(this);
       const bytes = Buffer.allocUnsafe(FRAME_HEADER_BYTES + part);
       writeHeader(bytes, 0, part, FRAME.data, 0, this.id);
       bytes.set(first.subarray(0, part), FRAME_HEADER_BYTES);
-      means.write(bytes);
+      transport.write(bytes);
       this.window -= part;
-      this.#note(-part);
+      this.#addWaitingBytes(-part);
       if (part === first.length) {
         this.#waiting.shift();
-        this.#note(-PIECE_BYTES);
+        this.#addWaitingBytes(-CHUNK_OVERHEAD_BYTES);
       } else this.#waiting[0] = first.subarray(part);
     }
-    this.#tellRead();
+    this.#notifyDrained();
     if (this.#waiting.length > 0 || this.#trailers === null) return;
     const trailers = this.#trailers;
     const hasNone = trailers.length === 0;
-    means.write(
+    transport.write(
       hasNone ? frame(FRAME.data, FLAG.endStream, this.id, NOTHING) : this.#headerFrame(trailers, true),
     );
-    means.ended(this);
+    transport.ended(this);
   }
 
   /** Called by the connection only. */
@@ -195,21 +195,21 @@ export class Stream {
     if (this.isClosed) return;
     this.isClosed = true;
     this.#waiting = [];
-    this.#note(-this.#waitingBytes);
+    this.#addWaitingBytes(-this.#waitingBytes);
     this.handler?.onClosed?.();
     for (const callback of this.#onClosed) callback();
   }
 
-  #tellRead(): void {
+  #notifyDrained(): void {
     const callback = this.#onRead;
     if (callback === null || this.#waitingBytes > UNREAD_BYTES_MAX / 2) return;
     this.#onRead = null;
-    this.#means.whenRoom(callback);
+    this.#transport.whenRoom(callback);
   }
 
-  #note(bytes: number): void {
+  #addWaitingBytes(bytes: number): void {
     this.#waitingBytes += bytes;
-    this.#means.noteWaiting(bytes);
+    this.#transport.noteWaiting(bytes);
   }
 
   #headerFrame(block: Buffer, isLast: boolean): Buffer {

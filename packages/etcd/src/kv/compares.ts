@@ -7,7 +7,7 @@
 import type { Compare as KvdCompare, Comparison, Entry, RangeCompare } from '@kvd/protocol';
 import type { Int64 } from '../codec/message.js';
 import type { Compare } from '../codec/kv-messages.js';
-import { etcdRevision, leaseIdOf, leaseNumberOf } from '../services/identity.js';
+import { etcdRevision, leaseIdOf, leaseNumberOf } from '../services/id-mapping.js';
 import { isOneKey, rangeOf } from './ranges.js';
 
 const RESULT = ['=', '>', '<', '!='] as const satisfies readonly Comparison[];

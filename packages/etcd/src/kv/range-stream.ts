@@ -11,7 +11,7 @@ import type { RangeRequest, RangeResponse } from '../codec/kv-messages.js';
 import type { DraftOf } from '../codec/message.js';
 import type { Caller } from '../ports.js';
 import { CODE, StatusError } from '../services/status.js';
-import { inTurn } from './long-answers.js';
+import { inTurn } from './large-response-limiter.js';
 import { checkRange, hasFilters, keyValue, ORDER, range, readAsRequested, TARGET } from './range.js';
 import { isEmpty, isOneKey, rangeOf } from './ranges.js';
 import { countAfterPage, readPage } from './reads.js';

@@ -3,10 +3,10 @@ import type { Consistency, Entry, Revision } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
 import type { KeyValue, RangeRequest, RangeResponse, ResponseHeader } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
-import { etcdRevision, kvdRevision, leaseIdOf } from '../services/identity.js';
+import { etcdRevision, kvdRevision, leaseIdOf } from '../services/id-mapping.js';
 import { status } from '../services/status.js';
 import { isOneKey, NO_BYTES, rangeOf } from './ranges.js';
-import { type Found, presentRevision, readKey, readRange } from './reads.js';
+import { type RangeResult, presentRevision, readKey, readRange } from './reads.js';
 
 export const ORDER = { none: 0, ascending: 1, descending: 2 } as const;
 export const TARGET = { key: 0, version: 1, create: 2, mod: 3, value: 4 } as const;
@@ -57,7 +57,7 @@ export async function findRange(
   request: RangeRequest,
   at: Revision | null,
   consistency?: Consistency,
-): Promise<Found> {
+): Promise<RangeResult> {
   if (isOneKey(request) && !hasFilters(request)) {
     const { entry, revision } = await readKey(caller, request.key, at, consistency);
     return {
@@ -80,11 +80,11 @@ export async function findRange(
     at,
     consistency,
   );
-  return readsAll ? { ...found, entries: arrange(found.entries, request) } : found;
+  return readsAll ? { ...found, entries: filterAndSort(found.entries, request) } : found;
 }
 
 /** Filters and sorts, as etcd does after it has read. */
-export function arrange(entries: readonly Entry[], request: RangeRequest): readonly Entry[] {
+export function filterAndSort(entries: readonly Entry[], request: RangeRequest): readonly Entry[] {
   const wanted = hasFilters(request) ? entries.filter((entry) => passes(entry, request)) : entries;
   if (request.sort_order === ORDER.none && request.sort_target === TARGET.key) return wanted;
   const direction = request.sort_order === ORDER.descending ? -1 : 1;
@@ -92,7 +92,7 @@ export function arrange(entries: readonly Entry[], request: RangeRequest): reado
 }
 
 export function rangeResponse(
-  { entries, count }: Found,
+  { entries, count }: RangeResult,
   request: RangeRequest,
 ): Omit<DraftOf<typeof RangeResponse>, 'header'> {
   const { limit, keys_only: keysOnly, count_only: countOnly } = request;

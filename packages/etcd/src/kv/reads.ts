@@ -14,12 +14,12 @@ import {
   type ScanRequest,
   type TokenId,
 } from '@kvd/protocol';
-import type { Asker, Caller } from '../ports.js';
+import type { ReplicaClient, Caller } from '../ports.js';
 import { isStatus, status, statusOf } from '../services/status.js';
-import { inTurn } from './long-answers.js';
+import { inTurn } from './large-response-limiter.js';
 import { isEmpty, type KeyRange, SMALLEST_KEY } from './ranges.js';
 
-export interface Found {
+export interface RangeResult {
   readonly entries: readonly Entry[];
   /** The number of keys in the range, regardless of the limit. */
   readonly count: number;
@@ -34,7 +34,7 @@ type Untimed<R> = R extends Request ? Omit<R, 'timeoutMs'> : never;
 type WithoutConsistency<R> = R extends object ? Omit<R, 'consistency'> : never;
 export type Success<Type> = Extract<Response | CommandResult, { type: Type }>;
 
-const WHOLE = { limit: 0, keysOnly: false, countOnly: false, reverse: false };
+const SCAN_DEFAULTS = { limit: 0, keysOnly: false, countOnly: false, reverse: false };
 
 /** The response, or the result of the command in it. @throws StatusError when it is an error */
 export function successOf<Type>(response: Response, type: Type, token: TokenId): Success<Type> {
@@ -107,12 +107,13 @@ export async function readKey(
 ): Promise<{ readonly entry: Entry | null; readonly revision: Revision }> {
   if (revision !== 0)
     return readAt(caller, { type: 'get', key, revision: revision ?? 0 }, 'entry', consistency);
-  if ((await readLimits(caller, key, consistency ?? 'stale')).compactRevision > 0) throw status('compacted');
+  if ((await readRevisionBounds(caller, key, consistency ?? 'stale')).compactRevision > 0)
+    throw status('compacted');
   return { entry: null, revision };
 }
 
 /** Reads the current revision and the compact revision. Any key that the token may read will do. */
-export function readLimits(
+export function readRevisionBounds(
   caller: Caller,
   key: Uint8Array,
   consistency: Consistency = 'linearizable',
@@ -128,7 +129,7 @@ export function readPage(
   at: Revision | null,
   consistency?: Consistency,
 ): Promise<Success<'page'>> {
-  return readAt(caller, { type: 'scan', ...WHOLE, ...query, revision: at ?? 0 }, 'page', consistency);
+  return readAt(caller, { type: 'scan', ...SCAN_DEFAULTS, ...query, revision: at ?? 0 }, 'page', consistency);
 }
 
 /** Reads a range, as `readKey()` reads a key. All pages are read at the same revision. */
@@ -137,29 +138,33 @@ export async function readRange(
   query: RangeQuery,
   at: Revision | null,
   consistency?: Consistency,
-): Promise<Found> {
+): Promise<RangeResult> {
   if (at === 0 || isEmpty(query)) {
     const { revision } = await readKey(caller, query.from, at, consistency);
     return { entries: [], count: 0, revision };
   }
-  const readAll = async (): Promise<Found> => {
+  const readAll = async (): Promise<RangeResult> => {
     const page = await readPage(caller, query, at, consistency);
     const { revision, entries, count, next } = page;
     // Revision 0 would mean the present state.
     if (next === null || revision === 0) return { entries, count, revision };
-    return inTurn(caller, () => readRest(caller, { ...WHOLE, ...query }, page));
+    return inTurn(caller, () => readRest(caller, { ...SCAN_DEFAULTS, ...query }, page));
   };
   return at === null ? retryIfCompacted(caller, readAll) : readAll();
 }
 
 /** Reads the pages after the first. `query` is the query for the first page. */
-async function readRest(caller: Caller, query: Required<RangeQuery>, first: Success<'page'>): Promise<Found> {
+async function readRest(
+  caller: Caller,
+  query: Required<RangeQuery>,
+  first: Success<'page'>,
+): Promise<RangeResult> {
   const { from, to, countOnly, reverse } = query;
   const { revision } = first;
   const { asker } = caller;
   const entries: Entry[] = [...first.entries];
   const isPage = query.limit > 0 && !countOnly && !reverse;
-  const known = isPage ? counts.get(asker)?.get(nameOf(revision, query)) : undefined;
+  const known = isPage ? counts.get(asker)?.get(cacheKeyOf(revision, query)) : undefined;
   let { count } = first;
   let page = first;
   while (page.next !== null) {
@@ -179,7 +184,7 @@ async function readRest(caller: Caller, query: Required<RangeQuery>, first: Succ
   const lastKey = entries.at(-1)?.key;
   // The next page begins with the first key that may come after this one.
   if (isPage && lastKey !== undefined && count > entries.length)
-    rememberCount(asker, nameOf(revision, { from: rangeOfKey(lastKey).to, to }), count - entries.length);
+    cacheCount(asker, cacheKeyOf(revision, { from: rangeOfKey(lastKey).to, to }), count - entries.length);
   return { entries, count, revision };
 }
 
@@ -192,9 +197,9 @@ export async function countAfterPage(
 ): Promise<number> {
   const rest = { from: restFrom, to: range.to };
   const total =
-    counts.get(caller.asker)?.get(nameOf(revision, range)) ??
+    counts.get(caller.asker)?.get(cacheKeyOf(revision, range)) ??
     count + (await readRange(caller, { ...rest, countOnly: true }, revision)).count;
-  rememberCount(caller.asker, nameOf(revision, rest), total - count);
+  cacheCount(caller.asker, cacheKeyOf(revision, rest), total - count);
   return total;
 }
 
@@ -223,22 +228,22 @@ export async function checkReadable(caller: Caller, ranges: readonly KeyRange[])
  * without the cache a paginating client would cause all keys to be counted each time. Entries never go stale, because
  * past revisions do not change.
  */
-const REMEMBERED_MAX = 256;
+const CACHED_COUNTS_MAX = 256;
 
 /**
  * Keyed by the replica client, which belongs to one replica, so the counts of several clusters in one process do not
  * mix.
  */
-const counts = new WeakMap<Asker, Map<string, number>>();
+const counts = new WeakMap<ReplicaClient, Map<string, number>>();
 
-function rememberCount(asker: Asker, name: string, count: number): void {
+function cacheCount(asker: ReplicaClient, name: string, count: number): void {
   const known = counts.get(asker) ?? new Map<string, number>();
   counts.set(asker, known);
   known.set(name, count);
   const [oldest] = known.keys();
-  if (known.size > REMEMBERED_MAX && oldest !== undefined) known.delete(oldest);
+  if (known.size > CACHED_COUNTS_MAX && oldest !== undefined) known.delete(oldest);
 }
 
-function nameOf(revision: Revision, { from, to }: KeyRange): string {
+function cacheKeyOf(revision: Revision, { from, to }: KeyRange): string {
   return `${revision} ${Buffer.from(from).toString('base64')} ${Buffer.from(to).toString('base64')}`;
 }

@@ -34,13 +34,26 @@ import type {
   TxnResponseDraft,
 } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
-import { kvdRevision, leaseNumberOf } from '../services/identity.js';
+import { kvdRevision, leaseNumberOf } from '../services/id-mapping.js';
 import { isStatus, status, StatusError } from '../services/status.js';
 import { guardsOf, holdsFor } from './compares.js';
 import { checkRange, findRange } from './range.js';
 import { holds, isEmpty, isOneKey, type KeyRange, rangeOf, without } from './ranges.js';
-import { checkReadable, type Found, presentRevision, readKey, readRange, retryIfCompacted } from './reads.js';
-import { Answers, operationsOf, type Outcome, type Path, type Step } from './txn-answers.js';
+import {
+  checkReadable,
+  type RangeResult,
+  presentRevision,
+  readKey,
+  readRange,
+  retryIfCompacted,
+} from './reads.js';
+import {
+  TxnResponseBuilder,
+  operationsOf,
+  type TxnOutcome,
+  type TxnPath,
+  type TxnStep,
+} from './txn-responses.js';
 import { readAfterChange, transact } from './writes.js';
 
 export async function txn(caller: Caller, request: TxnRequest): Promise<TxnResponseDraft> {
@@ -49,7 +62,7 @@ export async function txn(caller: Caller, request: TxnRequest): Promise<TxnRespo
   // twice.
   const attempt = async (): Promise<TxnResponseDraft> => {
     const done = isReadOnly(request) ? await readOnly(caller, request) : await write(caller, request);
-    const reading = new Answers(caller, done).ofPath(done.path);
+    const reading = new TxnResponseBuilder(caller, done).ofPath(done.path);
     const answers = await (done.changed ? readAfterChange(reading) : reading);
     return { ...answers, header: caller.headers.at(done.revision) };
   };
@@ -78,20 +91,20 @@ function consistencyOf({ success, failure }: TxnRequest): Consistency {
   return isSerializable ? 'stale' : 'linearizable';
 }
 
-async function readOnly(caller: Caller, request: TxnRequest): Promise<Outcome> {
+async function readOnly(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
   const consistency = consistencyOf(request);
   const revision = await presentRevision(caller, consistency);
-  const judge = new ConditionJudge(caller, revision, consistency);
-  const path = await judge.pathOf(request);
-  return { path, revision, changed: false, deleted: [], past: judge.past };
+  const evaluator = new ConditionEvaluator(caller, revision, consistency);
+  const path = await evaluator.pathOf(request);
+  return { path, revision, changed: false, deleted: [], past: evaluator.past };
 }
 
-async function write(caller: Caller, request: TxnRequest): Promise<Outcome> {
+async function write(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
   const operations = [...request.success, ...request.failure];
-  await checkReadable(caller, toldBy(operations));
+  await checkReadable(caller, rangesReturnedBy(operations));
   const needsPlan = ({ request_txn: inner, request_put: put, request_range: range }: RequestOp): boolean =>
     inner !== null || (put !== null && readsToKeep(caller, put)) || (range !== null && range.revision !== 0);
-  return operations.some(needsPlan) ? writeAsPlanned(caller, request) : writeAtOnce(caller, request);
+  return operations.some(needsPlan) ? writeOptimistically(caller, request) : writeDirectly(caller, request);
 }
 
 export function keepsSomething(put: PutRequest): boolean {
@@ -106,7 +119,7 @@ function readsToKeep({ ports }: Caller, put: PutRequest): boolean {
   return keepsSomething(put) && ports.replica.status().level < ETCD_LEVEL;
 }
 
-async function writeAtOnce(caller: Caller, request: TxnRequest): Promise<Outcome> {
+async function writeDirectly(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
   const success = writesOf(request.success);
   const failure = writesOf(request.failure);
   const result = await transact(caller, guardsOf(request.compare), success.operations, failure.operations);
@@ -121,32 +134,32 @@ async function writeAtOnce(caller: Caller, request: TxnRequest): Promise<Outcome
 }
 
 /** Retries the transaction until nothing that it read has changed in the meantime, or until the timeout. */
-async function writeAsPlanned(caller: Caller, request: TxnRequest): Promise<Outcome> {
+async function writeOptimistically(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
   const endMs = performance.now() + caller.timeoutMs;
   while (performance.now() < endMs) {
-    const judge = new ConditionJudge(caller, await presentRevision(caller), 'linearizable');
-    const path = await judge.pathOf(request);
-    const writes = writesOf(operationsOf(path), judge.kept);
+    const evaluator = new ConditionEvaluator(caller, await presentRevision(caller), 'linearizable');
+    const path = await evaluator.pathOf(request);
+    const writes = writesOf(operationsOf(path), evaluator.kept);
     // If a revision that was read is compacted first, this fails, and so does the next attempt when it reads it.
-    const revisions = [...judge.past.values()].map((found) => found.revision);
+    const revisions = [...evaluator.past.values()].map((found) => found.revision);
     const preconditions = revisions.length > 0 ? { historyFrom: Math.min(...revisions) + 1 } : undefined;
     const { succeeded, revision, results } = await transact(
       caller,
-      judge,
+      evaluator,
       writes.operations,
       [],
       preconditions,
     );
-    if (succeeded) return { path, revision, past: judge.past, ...writes.outcomeOf(results) };
+    if (succeeded) return { path, revision, past: evaluator.past, ...writes.outcomeOf(results) };
   }
   throw status('timedOut');
 }
 
 /** The ranges whose keys the responses to these operations reveal. */
-function toldBy(operations: readonly RequestOp[]): readonly KeyRange[] {
+function rangesReturnedBy(operations: readonly RequestOp[]): readonly KeyRange[] {
   return operations.flatMap(
     ({ request_range: range, request_put: put, request_delete_range: deletion, request_txn: inner }) => {
-      if (inner !== null) return toldBy([...inner.success, ...inner.failure]);
+      if (inner !== null) return rangesReturnedBy([...inner.success, ...inner.failure]);
       if (range !== null) return [rangeOf(range)];
       if (put?.prev_kv === true) return [rangeOfKey(put.key)];
       return deletion?.prev_kv === true ? [rangeOf(deletion)] : [];
@@ -158,7 +171,7 @@ function toldBy(operations: readonly RequestOp[]): readonly KeyRange[] {
  * Evaluates conditions at one revision, and records the read set that must stay unchanged for the result to remain
  * valid.
  */
-class ConditionJudge {
+class ConditionEvaluator {
   readonly #caller: Caller;
   readonly #revision: Revision;
   readonly #consistency: Consistency;
@@ -167,7 +180,7 @@ class ConditionJudge {
   /** The values read for puts that keep the key's value or lease. */
   readonly kept = new Map<PutRequest, Uint8Array>();
   /** The results of reads at past revisions. */
-  readonly past = new Map<RangeRequest, Found>();
+  readonly past = new Map<RangeRequest, RangeResult>();
 
   constructor(caller: Caller, revision: Revision, consistency: Consistency) {
     this.#caller = caller;
@@ -176,14 +189,14 @@ class ConditionJudge {
   }
 
   /** Finds the branches to take. All conditions are about the state before the transaction. */
-  async pathOf(request: TxnRequest): Promise<Path> {
+  async pathOf(request: TxnRequest): Promise<TxnPath> {
     let succeeded = true;
     for (const compare of request.compare) {
       if (await this.#holds(compare)) continue;
       succeeded = false;
       break;
     }
-    const steps: Step[] = [];
+    const steps: TxnStep[] = [];
     for (const operation of succeeded ? request.success : request.failure) {
       const { request_txn: txnWithin, request_put: put, request_range: range } = operation;
       if (range !== null && range.revision !== 0) this.past.set(range, await this.#readPast(range));
@@ -207,7 +220,7 @@ class ConditionJudge {
     return holdsFor(compare, entries);
   }
 
-  async #readPast(range: RangeRequest): Promise<Found> {
+  async #readPast(range: RangeRequest): Promise<RangeResult> {
     const revision = kvdRevision(range.revision);
     if (revision < 0) throw new RequestedRevisionCompacted();
     if (revision > this.#revision) throw status('futureRevision');

@@ -98,7 +98,7 @@ export async function readAfterChange<Answer>(reading: Promise<Answer>): Promise
  * Sends an idempotent command, which is safe to repeat.
  * @throws StatusError
  */
-export async function repeatable<Type extends CommandResult['type']>(
+export async function sendIdempotent<Type extends CommandResult['type']>(
   { asker, token, timeoutMs }: Caller,
   command: Extract<Command, { type: 'compact' | 'lease-keep-alive' }>,
   type: Type,

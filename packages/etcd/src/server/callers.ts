@@ -5,14 +5,14 @@
 import { bearerOf, NO_TOKEN, type TokenId, tokenIdOf } from '@kvd/protocol';
 import type { Socket } from 'node:net';
 import type { Caller, EtcdPorts } from '../ports.js';
-import { Headers } from '../services/identity.js';
+import { ResponseHeaders } from '../services/id-mapping.js';
 import { CODE, isStatus, StatusError, statusOf } from '../services/status.js';
 
 /** The same as etcd's default request timeout. */
 const TIMEOUT_MS = 7_000;
 
 /** The metadata from a call's headers, for both gRPC and JSON. */
-interface Shown extends Pick<Caller, 'needsLeader' | 'isGone' | 'whenGone' | 'hasRoom' | 'whenRoom'> {
+interface CallMetadata extends Pick<Caller, 'needsLeader' | 'isGone' | 'whenGone' | 'hasRoom' | 'whenRoom'> {
   /** Set by etcd's clients to the token that Authenticate returned. */
   readonly token?: string | undefined;
   readonly authorization: string | undefined;
@@ -20,7 +20,7 @@ interface Shown extends Pick<Caller, 'needsLeader' | 'isGone' | 'whenGone' | 'ha
 }
 
 /** Must be called with every error sent to a client, so that authorization failures are logged. */
-export function noteRefusal(
+export function logRefusal(
   ports: EtcdPorts,
   { remoteAddress = '' }: Pick<Socket, 'remoteAddress'>,
   method: string,
@@ -30,14 +30,14 @@ export function noteRefusal(
     ports.onRefused(remoteAddress, method, error.refusal, isStatus(error, 'permissionDenied'));
 }
 
-export class Callers {
+export class CallAuthenticator {
   readonly #ports: EtcdPorts;
-  readonly #headers: Headers;
-  readonly #known = new WeakMap<Socket, TokenId>();
+  readonly #headers: ResponseHeaders;
+  readonly #authenticated = new WeakMap<Socket, TokenId>();
 
   constructor(ports: EtcdPorts) {
     this.#ports = ports;
-    this.#headers = new Headers(ports.replica);
+    this.#headers = new ResponseHeaders(ports.replica);
   }
 
   /**
@@ -46,21 +46,21 @@ export class Callers {
    * message is read, so that unauthenticated clients cannot make this process buffer it.
    */
   refusalOf(socket: Socket, token: TokenId): Promise<StatusError | null> | null {
-    const judged = this.#ports.refusalOf(token);
-    if (judged === null) {
-      this.#know(socket, token);
+    const pendingRefusal = this.#ports.refusalOf(token);
+    if (pendingRefusal === null) {
+      this.#markAuthenticated(socket, token);
       return null;
     }
-    return judged.then((refusal) => {
+    return pendingRefusal.then((refusal) => {
       if (refusal !== null) return statusOf(refusal, token);
-      this.#know(socket, token);
+      this.#markAuthenticated(socket, token);
       return null;
     });
   }
 
-  #know(socket: Socket, token: TokenId): void {
-    if (this.#known.get(socket) === token) return;
-    this.#known.set(socket, token);
+  #markAuthenticated(socket: Socket, token: TokenId): void {
+    if (this.#authenticated.get(socket) === token) return;
+    this.#authenticated.set(socket, token);
     this.#ports.onKnown(socket, token);
   }
 
@@ -68,16 +68,16 @@ export class Callers {
    * Returns a promise only for a login that is not yet known to this replica.
    * @throws StatusError when the certificate of the connection is missing or not trusted
    */
-  callerOf(socket: Socket, shown: Shown): Caller | Promise<Caller> {
+  callerOf(socket: Socket, metadata: CallMetadata): Caller | Promise<Caller> {
     const proof = this.#ports.proofOf(socket);
     if (proof.refusal !== null) throw new StatusError(CODE.unauthenticated, proof.refusal, proof.refusal);
-    const login = this.#ports.logins.idOf(bareOf(shown));
-    if (login instanceof Promise) return login.then((id) => this.#callerWith(id, socket, shown));
-    const told = login ?? tokenIn(shown);
-    return this.#callerWith(told === NO_TOKEN ? proof.token : told, socket, shown);
+    const login = this.#ports.logins.idOf(bareTokenOf(metadata));
+    if (login instanceof Promise) return login.then((id) => this.#callerWith(id, socket, metadata));
+    const presented = login ?? tokenIn(metadata);
+    return this.#callerWith(presented === NO_TOKEN ? proof.token : presented, socket, metadata);
   }
 
-  #callerWith(token: TokenId, socket: Socket, shown: Shown): Caller {
+  #callerWith(token: TokenId, socket: Socket, metadata: CallMetadata): Caller {
     return {
       ports: this.#ports,
       headers: this.#headers,
@@ -85,23 +85,23 @@ export class Callers {
       asker: this.#ports.askerOf(token),
       remoteAddress: socket.remoteAddress ?? '',
       connection: socket,
-      timeoutMs: Math.min(shown.timeoutMs ?? TIMEOUT_MS, TIMEOUT_MS),
-      needsLeader: shown.needsLeader,
-      isGone: shown.isGone,
-      whenGone: shown.whenGone,
-      hasRoom: shown.hasRoom,
-      whenRoom: shown.whenRoom,
+      timeoutMs: Math.min(metadata.timeoutMs ?? TIMEOUT_MS, TIMEOUT_MS),
+      needsLeader: metadata.needsLeader,
+      isGone: metadata.isGone,
+      whenGone: metadata.whenGone,
+      hasRoom: metadata.hasRoom,
+      whenRoom: metadata.whenRoom,
     };
   }
 }
 
 /** The token alone, without the word `Bearer` before it. */
-function bareOf({ token, authorization = '' }: Shown): string {
+function bareTokenOf({ token, authorization = '' }: CallMetadata): string {
   return token ?? authorization.replace(/^Bearer +/i, '');
 }
 
 /** Anything that is not a kvd token maps to an id that no token has. etcd's clients then log in again. */
-function tokenIn({ token, authorization = '' }: Shown): TokenId {
+function tokenIn({ token, authorization = '' }: CallMetadata): TokenId {
   if (token) return tokenIdOf(token);
   return /^\S+$/.test(authorization) ? tokenIdOf(authorization) : bearerOf(authorization);
 }

@@ -3,7 +3,7 @@
  * HTTP/1.1 or WebSocket. As in etcd, the protocol is detected from the first bytes of a connection.
  */
 import { createServer, type Server, type Socket } from 'node:net';
-import { PATIENCE, type PatienceLimits } from '../http2/patience.js';
+import { SLOW_READER_LIMITS, type SlowReaderLimits } from '../http2/slow-reader-detector.js';
 import type { EtcdPorts } from '../ports.js';
 import { AUTH } from '../services/auth-service.js';
 import { CLUSTER, HEALTH, MAINTENANCE } from '../services/cluster-service.js';
@@ -11,10 +11,10 @@ import { KV } from '../services/kv-service.js';
 import { LEASES } from '../services/lease-service.js';
 import { LOCKS } from '../services/lock-service.js';
 import { WATCHES } from '../services/watch-service.js';
-import { Callers } from './callers.js';
+import { CallAuthenticator } from './callers.js';
 import { GrpcServer } from './grpc-server.js';
 import { JsonGateway } from './json-gateway.js';
-import { Supervisor } from './supervisor.js';
+import { CallInterceptor } from './interceptor.js';
 import { UPLOAD_LIMITS, type UploadLimits, Uploads } from './uploads.js';
 
 const METHODS = [KV, LEASES, WATCHES, CLUSTER, MAINTENANCE, AUTH, LOCKS, HEALTH].flat();
@@ -31,12 +31,12 @@ const HEADER_BYTES_MAX = 16 * 1024;
 /** How long a client may take to send its first bytes. */
 const FIRST_BYTES_MS = 10_000;
 
-export interface EtcdLimits extends UploadLimits, PatienceLimits {
+export interface EtcdLimits extends UploadLimits, SlowReaderLimits {
   /** The interval between checks for stalled clients. */
   readonly lookMs: number;
 }
 
-export const LIMITS: EtcdLimits = { ...UPLOAD_LIMITS, ...PATIENCE, lookMs: 5_000 };
+export const LIMITS: EtcdLimits = { ...UPLOAD_LIMITS, ...SLOW_READER_LIMITS, lookMs: 5_000 };
 
 /** The idle time after which TCP keepalive probes are sent. */
 const SILENCE_MS = 60_000;
@@ -50,12 +50,12 @@ export class EtcdServer {
   readonly #timer: NodeJS.Timeout;
 
   constructor(ports: EtcdPorts, limits: EtcdLimits = LIMITS) {
-    const supervisor = new Supervisor(ports);
+    const supervisor = new CallInterceptor(ports);
     const methods = METHODS.map((method) => supervisor.supervise(method));
     const uploads = new Uploads(limits);
-    const means = { ports, methods, callers: new Callers(ports), uploads };
-    this.#grpc = new GrpcServer(means, limits);
-    this.#json = new JsonGateway(means, () => supervisor.metrics());
+    const context = { ports, methods, callers: new CallAuthenticator(ports), uploads };
+    this.#grpc = new GrpcServer(context, limits);
+    this.#json = new JsonGateway(context, () => supervisor.metrics());
     this.#timer = setInterval(() => {
       uploads.expire();
       this.#grpc.cutStuck();

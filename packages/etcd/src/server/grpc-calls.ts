@@ -7,90 +7,90 @@ import { encodeHeaders } from '../http2/hpack.js';
 import type { Stream, StreamHandler } from '../http2/stream.js';
 import type { Caller } from '../ports.js';
 import type {
-  Conversation,
+  StreamListener,
   Method,
   ServerStreamMethod,
   StreamMethod,
   UnaryMethod,
 } from '../services/method.js';
 import { asStatus, CODE, StatusError } from '../services/status.js';
-import { noteRefusal } from './callers.js';
+import { logRefusal } from './callers.js';
 import { encodeMessage, FRAME_HEADER_BYTES, FrameReader, sealFrame } from './grpc-frames.js';
-import { Pile } from './pile.js';
-import type { StateAnswer } from './state-answers.js';
-import type { Share, Upload } from './uploads.js';
+import { GrowableBuffer } from './growable-buffer.js';
+import type { HealthEndpointResponse } from './health-endpoints.js';
+import type { UploadBudget, Upload } from './uploads.js';
 
-export const STRANGER_BYTES_MAX = 16 * 1024;
+export const UNAUTHENTICATED_BYTES_MAX = 16 * 1024;
 /** Bytes to read before checking again whether the client reads its answers. */
 const SLICE_BYTES = 4 * 1024;
 
-const ANSWER = [
+const RESPONSE_HEADERS = [
   [':status', '200'],
   ['content-type', 'application/grpc'],
 ] as const;
-const HEADERS = encodeHeaders(ANSWER);
+const HEADERS = encodeHeaders(RESPONSE_HEADERS);
 const TRAILERS_OK = encodeHeaders([['grpc-status', '0']]);
 
 /** Ends a call with an error, and logs it if it is an authorization failure. */
 type Fail = (error: unknown) => void;
 
 /** Buffers a call until its token has been checked. */
-export class Suspect implements StreamHandler {
+export class PendingAuthCall implements StreamHandler {
   readonly #stream: Stream;
-  readonly #share: Share;
+  readonly #budget: UploadBudget;
   readonly #upload: Upload;
-  readonly #pile = new Pile();
-  readonly #judged: Promise<void>;
+  readonly #buffer = new GrowableBuffer();
+  readonly #authChecked: Promise<void>;
 
   constructor(
     stream: Stream,
-    share: Share,
+    budget: UploadBudget,
     refusal: Promise<StatusError | null>,
     fail: Fail,
     begin: () => Promise<StreamHandler>,
   ) {
     this.#stream = stream;
-    this.#share = share;
-    this.#upload = share.begin(fail);
-    this.#judged = refusal.then(async (error) => {
+    this.#budget = budget;
+    this.#upload = budget.begin(fail);
+    this.#authChecked = refusal.then(async (error) => {
       if (error !== null) fail(error);
-      else if (!stream.isClosed) this.#handOver(await begin());
+      else if (!stream.isClosed) this.#delegateTo(await begin());
     });
   }
 
   onData(bytes: Buffer): number {
-    this.#pile.push(bytes);
-    this.#share.hold(this.#upload, this.#pile.length);
-    return this.#pile.length;
+    this.#buffer.push(bytes);
+    this.#budget.hold(this.#upload, this.#buffer.length);
+    return this.#buffer.length;
   }
 
   async onEnd(): Promise<void> {
-    await this.#judged;
+    await this.#authChecked;
     if (!this.#stream.isClosed) await this.#stream.handler?.onEnd();
   }
 
   onClosed(): void {
-    this.#share.end(this.#upload);
-    this.#pile.take();
+    this.#budget.end(this.#upload);
+    this.#buffer.take();
   }
 
-  #handOver(handler: StreamHandler): void {
+  #delegateTo(handler: StreamHandler): void {
     const stream = this.#stream;
     stream.handler = handler;
-    const bytes = this.#pile.take();
-    this.#share.end(this.#upload);
+    const bytes = this.#buffer.take();
+    this.#budget.end(this.#upload);
     if (!stream.isRemoteEnded) handler.onPause?.();
     if (bytes.length > 0) stream.keep(handler.onData(bytes, stream.isRemoteEnded));
   }
 }
 
 /** Serves a plain HTTP request that is not a gRPC call. */
-export class Page implements StreamHandler {
+export class PlainHttpCall implements StreamHandler {
   readonly #stream: Stream;
-  readonly #answer: StateAnswer;
+  readonly #answer: HealthEndpointResponse;
   readonly #isHead: boolean;
 
-  constructor(stream: Stream, answer: StateAnswer, isHead: boolean) {
+  constructor(stream: Stream, answer: HealthEndpointResponse, isHead: boolean) {
     this.#stream = stream;
     this.#answer = answer;
     this.#isHead = isHead;
@@ -113,11 +113,11 @@ export class Page implements StreamHandler {
 }
 
 /** A unary or server-streaming call: one request, and one response or a stream of them. */
-export class Question implements StreamHandler {
+export class SingleRequestCall implements StreamHandler {
   readonly #stream: Stream;
   readonly #method: UnaryMethod | ServerStreamMethod;
   readonly #caller: Caller;
-  readonly #share: Share;
+  readonly #budget: UploadBudget;
   readonly #fail: Fail;
   readonly #frames: FrameReader;
   /** Null as long as the message has come in one piece. */
@@ -128,19 +128,19 @@ export class Question implements StreamHandler {
     stream: Stream,
     method: UnaryMethod | ServerStreamMethod,
     caller: Caller,
-    share: Share,
+    budget: UploadBudget,
     fail: Fail,
   ) {
     this.#stream = stream;
     this.#method = method;
     this.#caller = caller;
-    this.#share = share;
+    this.#budget = budget;
     this.#fail = fail;
     this.#frames = new FrameReader(messageBytesMax(method));
   }
 
   onPause(): void {
-    this.#upload ??= this.#share.begin(this.#fail);
+    this.#upload ??= this.#budget.begin(this.#fail);
   }
 
   onData(bytes: Buffer, isLast: boolean): number {
@@ -154,13 +154,13 @@ export class Question implements StreamHandler {
     const kept = this.#frames.waitingBytes + (this.#message?.length ?? 0);
     if (!isLast && !this.#stream.isClosed) {
       this.onPause();
-      if (this.#upload !== null) this.#share.hold(this.#upload, kept);
+      if (this.#upload !== null) this.#budget.hold(this.#upload, kept);
     }
     return kept;
   }
 
   onClosed(): void {
-    if (this.#upload !== null) this.#share.end(this.#upload);
+    if (this.#upload !== null) this.#budget.end(this.#upload);
   }
 
   onEnd(): Promise<void> | undefined {
@@ -203,30 +203,30 @@ export class Question implements StreamHandler {
       stream.end(TRAILERS_OK);
     } catch (thrown) {
       const error = asStatus(thrown);
-      noteRefusal(this.#caller.ports, this.#caller, `/${this.#method.name}`, error);
+      logRefusal(this.#caller.ports, this.#caller, `/${this.#method.name}`, error);
       stream.end(trailersOf(error));
     }
   }
 }
 
 /** A bidirectional streaming call. */
-export class Talk implements StreamHandler {
+export class BidiStreamCall implements StreamHandler {
   readonly #stream: Stream;
   readonly #method: StreamMethod;
-  readonly #share: Share;
+  readonly #budget: UploadBudget;
   readonly #frames: FrameReader;
-  readonly #conversation: Conversation<unknown>;
+  readonly #conversation: StreamListener<unknown>;
   /** Data that arrived while the client was leaving its responses unread. */
-  readonly #unread = new Pile();
+  readonly #unread = new GrowableBuffer();
   #isEnded = false;
   /** The message that is incomplete, or is buffered because of backpressure. */
   #upload: Upload | null = null;
   #isOver = false;
 
-  constructor(stream: Stream, method: StreamMethod, caller: Caller, share: Share) {
+  constructor(stream: Stream, method: StreamMethod, caller: Caller, budget: UploadBudget) {
     this.#stream = stream;
     this.#method = method;
-    this.#share = share;
+    this.#budget = budget;
     this.#frames = new FrameReader(messageBytesMax(method));
     stream.sendHeaders(HEADERS, false);
     this.#conversation = method.open(caller, {
@@ -242,7 +242,7 @@ export class Talk implements StreamHandler {
     const isFirst = this.#unread.length === 0;
     if (isFirst && this.#stream.isRead) this.#read(bytes);
     else this.#unread.push(bytes);
-    if (isFirst && this.#unread.length > 0) this.#stream.whenRead(() => this.#goOn());
+    if (isFirst && this.#unread.length > 0) this.#stream.whenRead(() => this.#resume());
     return this.#hold();
   }
 
@@ -270,7 +270,7 @@ export class Talk implements StreamHandler {
   }
 
   /** Resumes processing the buffered requests after the client has read its responses. */
-  #goOn(): void {
+  #resume(): void {
     if (this.#isOver) return;
     const all = this.#unread.take();
     let at = 0;
@@ -279,7 +279,7 @@ export class Talk implements StreamHandler {
     if (this.#isOver) return;
     if (at < all.length) {
       this.#unread.push(all.subarray(at));
-      this.#stream.whenRead(() => this.#goOn());
+      this.#stream.whenRead(() => this.#resume());
     }
     this.#stream.keep(this.#hold());
     if (this.#isEnded) this.onEnd();
@@ -289,14 +289,14 @@ export class Talk implements StreamHandler {
     if (this.#isOver) return 0;
     const bytes = this.#frames.waitingBytes + this.#unread.length;
     if (bytes > 0) {
-      this.#upload ??= this.#share.begin((reason) => this.#end(reason));
-      this.#share.hold(this.#upload, bytes);
+      this.#upload ??= this.#budget.begin((reason) => this.#end(reason));
+      this.#budget.hold(this.#upload, bytes);
     }
     return this.#isOver ? 0 : bytes;
   }
 
   #endUpload(): void {
-    if (this.#upload !== null) this.#share.end(this.#upload);
+    if (this.#upload !== null) this.#budget.end(this.#upload);
     this.#upload = null;
   }
 
@@ -323,7 +323,7 @@ function drained(stream: Stream): Promise<void> {
 
 /** Names and tokens are short, and unauthenticated clients can send nothing else. */
 function messageBytesMax({ isForAll }: Method): number {
-  return isForAll ? STRANGER_BYTES_MAX : REQUEST_BYTES_MAX;
+  return isForAll ? UNAUTHENTICATED_BYTES_MAX : REQUEST_BYTES_MAX;
 }
 
 /** Responds with only an error status (a trailers-only response). */

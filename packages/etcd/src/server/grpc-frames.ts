@@ -3,7 +3,7 @@
  * compression, and rejects compressed messages with an error.
  */
 import { CODE, status, StatusError } from '../services/status.js';
-import { Pile } from './pile.js';
+import { GrowableBuffer } from './growable-buffer.js';
 
 export const FRAME_HEADER_BYTES = 5;
 
@@ -18,7 +18,7 @@ export function sealFrame(frame: Buffer): Buffer {
 export class FrameReader {
   readonly #bytesMax: number;
   /** The buffered incomplete message. Null until something has had to be buffered. */
-  #waiting: Pile | null = null;
+  #waiting: GrowableBuffer | null = null;
   /** How many bytes are needed to complete the next message. */
   #wantedBytes = 0;
 
@@ -53,7 +53,7 @@ export class FrameReader {
       messages.push(all.subarray(at + FRAME_HEADER_BYTES, end));
       at = end;
     }
-    if (at < all.length) (this.#waiting ??= new Pile()).push(all.subarray(at));
+    if (at < all.length) (this.#waiting ??= new GrowableBuffer()).push(all.subarray(at));
     return messages;
   }
 

@@ -4,35 +4,35 @@
 import type { Socket } from 'node:net';
 import { Http2Connection } from '../http2/connection.js';
 import type { HeaderMap } from '../http2/hpack.js';
-import type { PatienceLimits } from '../http2/patience.js';
+import type { SlowReaderLimits } from '../http2/slow-reader-detector.js';
 import type { Stream, StreamHandler } from '../http2/stream.js';
 import type { Caller, EtcdPorts } from '../ports.js';
 import type { Method } from '../services/method.js';
 import { asStatus, CODE, StatusError } from '../services/status.js';
-import { type Callers, noteRefusal } from './callers.js';
-import { Page, Question, refuse, Suspect, Talk } from './grpc-calls.js';
+import { type CallAuthenticator, logRefusal } from './callers.js';
+import { PlainHttpCall, SingleRequestCall, refuse, PendingAuthCall, BidiStreamCall } from './grpc-calls.js';
 import { readTimeout } from './grpc-frames.js';
-import { stateAnswer } from './state-answers.js';
+import { healthEndpointResponse } from './health-endpoints.js';
 import type { Uploads } from './uploads.js';
 
 /** The dependencies shared by this server and the JSON gateway. */
-export interface ServerMeans {
+export interface EtcdServerContext {
   readonly ports: EtcdPorts;
   readonly methods: readonly Method[];
-  readonly callers: Callers;
+  readonly callers: CallAuthenticator;
   readonly uploads: Uploads;
 }
 
 export class GrpcServer {
-  readonly #means: ServerMeans;
+  readonly #context: EtcdServerContext;
   readonly #methods: ReadonlyMap<string, Method>;
-  readonly #patience: PatienceLimits;
+  readonly #slowReaderLimits: SlowReaderLimits;
   readonly #connections = new Set<Http2Connection>();
 
-  constructor(means: ServerMeans, patience: PatienceLimits) {
-    this.#means = means;
-    this.#methods = new Map(means.methods.map((method) => [`/${method.name}`, method]));
-    this.#patience = patience;
+  constructor(context: EtcdServerContext, slowReaderLimits: SlowReaderLimits) {
+    this.#context = context;
+    this.#methods = new Map(context.methods.map((method) => [`/${method.name}`, method]));
+    this.#slowReaderLimits = slowReaderLimits;
   }
 
   /** Takes over a connection, with TLS or without. */
@@ -40,7 +40,7 @@ export class GrpcServer {
     const connection: Http2Connection = new Http2Connection(
       socket,
       (stream, headers) => this.#onStream(connection, socket, stream, headers),
-      this.#patience,
+      this.#slowReaderLimits,
     );
     this.#connections.add(connection);
     socket.once('close', () => this.#connections.delete(connection));
@@ -57,18 +57,18 @@ export class GrpcServer {
   }
 
   #onStream(connection: Http2Connection, socket: Socket, stream: Stream, headers: HeaderMap): void {
-    const { ports, callers, uploads } = this.#means;
+    const { ports, callers, uploads } = this.#context;
     const path = headers.get(':path') ?? '';
     const fail = (error: unknown): void => {
       const refusal = asStatus(error);
-      noteRefusal(ports, socket, path, refusal);
+      logRefusal(ports, socket, path, refusal);
       refuse(stream, refusal);
     };
     try {
       const method = this.#methods.get(path);
-      const state = method === undefined ? stateAnswer(path, ports) : null;
+      const state = method === undefined ? healthEndpointResponse(path, ports) : null;
       if (state !== null) {
-        stream.handler = new Page(stream, state, headers.get(':method') === 'HEAD');
+        stream.handler = new PlainHttpCall(stream, state, headers.get(':method') === 'HEAD');
         return;
       }
       if (method === undefined) throw new StatusError(CODE.unimplemented, `unknown method ${path}`);
@@ -82,19 +82,20 @@ export class GrpcServer {
         hasRoom: () => stream.hasRoom,
         whenRoom: (callback) => stream.whenRoom(callback),
       });
-      const share = method.isForAll ? uploads.strangers : uploads.known;
+      const budget = method.isForAll ? uploads.strangers : uploads.known;
       const begin = (caller: Caller): StreamHandler => {
         if (!method.isForAll) connection.know();
         return method.kind === 'stream'
-          ? new Talk(stream, method, caller, share)
-          : new Question(stream, method, caller, share, fail);
+          ? new BidiStreamCall(stream, method, caller, budget)
+          : new SingleRequestCall(stream, method, caller, budget, fail);
       };
-      const judge = (caller: Caller) => (method.isForAll ? null : callers.refusalOf(socket, caller.token));
-      const refusal = found instanceof Promise ? found.then(judge, asStatus) : judge(found);
+      const authorize = (caller: Caller) =>
+        method.isForAll ? null : callers.refusalOf(socket, caller.token);
+      const refusal = found instanceof Promise ? found.then(authorize, asStatus) : authorize(found);
       stream.handler =
         refusal === null
           ? begin(found as Caller)
-          : new Suspect(stream, uploads.strangers, refusal, fail, async () => begin(await found));
+          : new PendingAuthCall(stream, uploads.strangers, refusal, fail, async () => begin(await found));
     } catch (error) {
       fail(error);
     }

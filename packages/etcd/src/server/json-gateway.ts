@@ -12,26 +12,26 @@ import { fromJson, toJson } from '../codec/message-json.js';
 import type { Caller } from '../ports.js';
 import type { StreamMethod, UnaryMethod } from '../services/method.js';
 import { asStatus, CODE, status, StatusError } from '../services/status.js';
-import { noteRefusal } from './callers.js';
-import type { ServerMeans } from './grpc-server.js';
+import { logRefusal } from './callers.js';
+import type { EtcdServerContext } from './grpc-server.js';
 import {
   errorJson,
   httpStatusOf,
   JSON_BYTES_MAX,
   messagesIn,
-  streamAnswer,
+  streamResponse,
   streamError,
 } from './json-messages.js';
-import { STRANGER_BYTES_MAX } from './grpc-calls.js';
-import { Pile } from './pile.js';
-import { stateAnswer } from './state-answers.js';
-import type { Share } from './uploads.js';
+import { UNAUTHENTICATED_BYTES_MAX } from './grpc-calls.js';
+import { GrowableBuffer } from './growable-buffer.js';
+import { healthEndpointResponse } from './health-endpoints.js';
+import type { UploadBudget } from './uploads.js';
 
 /**
  * How long a client may take to send a request or stay idle, and how often that is checked. Load balancers keep idle
  * connections for 60 s. If the server closed one earlier, a request in flight would fail.
  */
-const TIMES = {
+const TIMEOUTS = {
   headersTimeout: 10_000,
   requestTimeout: 60_000,
   keepAliveTimeout: 75_000,
@@ -62,16 +62,20 @@ export class JsonGateway {
     maxPayload: JSON_BYTES_MAX,
   });
   readonly #methods: ReadonlyMap<string, UnaryMethod | StreamMethod>;
-  readonly #means: ServerMeans;
+  readonly #context: EtcdServerContext;
   readonly #metrics: () => Promise<string>;
 
-  constructor(means: ServerMeans, metrics: () => Promise<string>, times: Partial<typeof TIMES> = TIMES) {
+  constructor(
+    context: EtcdServerContext,
+    metrics: () => Promise<string>,
+    times: Partial<typeof TIMEOUTS> = TIMEOUTS,
+  ) {
     this.#methods = new Map(
-      means.methods.flatMap((method) =>
+      context.methods.flatMap((method) =>
         method.kind === 'server-stream' || method.path === '' ? [] : [[method.path, method]],
       ),
     );
-    this.#means = means;
+    this.#context = context;
     this.#metrics = metrics;
     const handle = (request: IncomingMessage, response: ServerResponse): void => {
       this.#handle(request, response).catch((error: unknown) => this.#fail(response, error));
@@ -90,12 +94,12 @@ export class JsonGateway {
   }
 
   async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const { ports, uploads } = this.#means;
+    const { ports, uploads } = this.#context;
     const { socket } = request;
-    response.setTimeout(UNREAD_MS, () => cutIfUnread(socket));
+    response.setTimeout(UNREAD_MS, () => closeIfUnread(socket));
     if (!this.#isAdmitted(request, response)) return;
     const path = pathOf(request);
-    const state = stateAnswer(path, ports);
+    const state = healthEndpointResponse(path, ports);
     if (state !== null) {
       response.writeHead(state.httpStatus, { 'Content-Type': state.type }).end(state.body);
       return;
@@ -110,9 +114,9 @@ export class JsonGateway {
     if (request.method !== 'POST') throw new StatusError(CODE.unimplemented, `${path} takes POST only`);
     const caller = await this.#callerOf(request, response, method.isForAll);
     const messages = method.isForAll
-      ? await readMessages(request, uploads.strangers, STRANGER_BYTES_MAX)
+      ? await readMessages(request, uploads.strangers, UNAUTHENTICATED_BYTES_MAX)
       : await readMessages(request, uploads.known, JSON_BYTES_MAX);
-    if (method.kind === 'stream') return converse(response, method, messages, caller);
+    if (method.kind === 'stream') return serveHttpStream(response, method, messages, caller);
     const answer = await method.answer(caller, fromJson(method.request, messages[0] ?? {}));
     send(response, 200, toJson(method.response, answer));
   }
@@ -133,8 +137,8 @@ export class JsonGateway {
       if (socket.destroyed) return;
       response.detachSocket(request.socket);
       this.#sockets.handleUpgrade(request, socket, head, (opened) => {
-        request.socket.setTimeout(UNREAD_MS, () => cutIfUnread(request.socket));
-        converseOn(opened, method, caller);
+        request.socket.setTimeout(UNREAD_MS, () => closeIfUnread(request.socket));
+        serveWebSocketStream(opened, method, caller);
       });
     } catch (error) {
       this.#fail(response, error);
@@ -149,24 +153,24 @@ export class JsonGateway {
   }
 
   /**
-   * The call is over when `way` is closed.
+   * The call is over when `channel` is closed.
    * @throws StatusError if the client is not authorized to make it
    */
   async #callerOf(
     { socket, headers }: IncomingMessage,
-    way: Duplex | ServerResponse,
+    channel: Duplex | ServerResponse,
     isForAll = false,
     authorization = headers.authorization,
   ): Promise<Caller> {
-    const { callers } = this.#means;
+    const { callers } = this.#context;
     const caller = await callers.callerOf(socket, {
       authorization,
       needsLeader: headers['grpc-metadata-hasleader'] === 'true',
-      isGone: () => way.destroyed,
+      isGone: () => channel.destroyed,
       whenGone: (callback) => {
-        if (way.destroyed) callback();
-        else way.once('close', callback);
-        return () => void way.off('close', callback);
+        if (channel.destroyed) callback();
+        else channel.once('close', callback);
+        return () => void channel.off('close', callback);
       },
       // HTTP/1.1 has only one response at a time.
       hasRoom: () => true,
@@ -183,7 +187,7 @@ export class JsonGateway {
    */
   #isAdmitted(request: IncomingMessage, response: ServerResponse): boolean {
     try {
-      return this.#means.ports.admits(request, response);
+      return this.#context.ports.admits(request, response);
     } catch (error) {
       if (error instanceof KvdError)
         throw new StatusError(CODE.permissionDenied, error.message, error.message);
@@ -193,8 +197,8 @@ export class JsonGateway {
 
   #fail(response: ServerResponse, thrown: unknown): void {
     const error = asStatus(thrown);
-    const { ports } = this.#means;
-    noteRefusal(ports, response.req.socket, pathOf(response.req), error);
+    const { ports } = this.#context;
+    logRefusal(ports, response.req.socket, pathOf(response.req), error);
     if (error.code === CODE.internal)
       ports.log('error', 'etcd-request-failed', { reason: error.message, stack: error.stack });
     if (response.headersSent) response.destroy();
@@ -203,7 +207,7 @@ export class JsonGateway {
 }
 
 /** Called when the connection has been idle for a while. */
-function cutIfUnread(socket: Socket): void {
+function closeIfUnread(socket: Socket): void {
   if (socket.writableLength > 0) socket.destroy();
 }
 
@@ -219,31 +223,31 @@ function send(response: ServerResponse, httpStatus: number, json: object): void 
 /** @throws StatusError if the body is too long, or the upload is aborted */
 async function readMessages(
   request: IncomingMessage,
-  share: Share,
+  budget: UploadBudget,
   bytesMax: number,
 ): Promise<readonly unknown[]> {
-  const pile = new Pile();
+  const buffer = new GrowableBuffer();
   let giveUp: (reason: StatusError) => void = () => undefined;
-  const upload = share.begin((reason) => giveUp(reason));
+  const upload = budget.begin((reason) => giveUp(reason));
   try {
     await new Promise<void>((resolve, reject) => {
       giveUp = reject;
       request.on('data', (part: Buffer) => {
-        pile.push(part);
-        share.hold(upload, pile.length);
-        if (pile.length > bytesMax) reject(status('tooLarge'));
+        buffer.push(part);
+        budget.hold(upload, buffer.length);
+        if (buffer.length > bytesMax) reject(status('tooLarge'));
       });
       request.once('end', resolve);
       request.once('close', () => reject(status('canceled')));
     });
-    return messagesIn(pile.take().toString());
+    return messagesIn(buffer.take().toString());
   } finally {
-    share.end(upload);
+    budget.end(upload);
     request.removeAllListeners('data').resume();
   }
 }
 
-function converse(
+function serveHttpStream(
   response: ServerResponse,
   method: StreamMethod,
   messages: readonly unknown[],
@@ -255,7 +259,7 @@ function converse(
     send: (answer) => {
       if (response.destroyed || response.writableEnded) return;
       if (!response.headersSent) response.writeHead(200, { 'Content-Type': 'application/json' });
-      response.write(`${streamAnswer(method, answer)}\n`);
+      response.write(`${streamResponse(method, answer)}\n`);
     },
     end: (error) => {
       if (response.destroyed || response.writableEnded) return;
@@ -274,7 +278,7 @@ function converse(
 /** Backpressure: while more than this is unread, the server stops reading from the client. */
 const UNREAD_BYTES_MAX = 1024 * 1024;
 
-function converseOn(socket: WebSocket, method: StreamMethod, caller: Caller): void {
+function serveWebSocketStream(socket: WebSocket, method: StreamMethod, caller: Caller): void {
   const end = (error: StatusError | null): void => {
     if (error !== null) socket.send(streamError(error));
     socket.close();
@@ -284,7 +288,7 @@ function converseOn(socket: WebSocket, method: StreamMethod, caller: Caller): vo
   };
   const conversation = method.open(caller, {
     bufferedBytes: () => socket.bufferedAmount,
-    send: (answer) => socket.send(streamAnswer(method, answer), onSent),
+    send: (answer) => socket.send(streamResponse(method, answer), onSent),
     end,
   });
   socket.on('message', (data: Buffer) => {

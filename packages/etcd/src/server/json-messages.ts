@@ -32,7 +32,7 @@ export function errorJson({ code, message }: StatusError): object {
 }
 
 /** Formats one response of a streaming call. */
-export function streamAnswer(method: StreamMethod, answer: unknown): string {
+export function streamResponse(method: StreamMethod, answer: unknown): string {
   return JSON.stringify({ result: toJson(method.response, answer) });
 }
 
@@ -72,7 +72,7 @@ function parseLine(line: string): unknown {
 const LONG_NUMBER = /[\s:[,]-?\d{16}/;
 const TEXTS_AND_NUMBERS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/gs;
 /** No field has more digits, and converting a million of them takes seconds. */
-const WHOLE = /^-?[1-9]\d{15,19}$/;
+const LONG_INTEGER = /^-?[1-9]\d{15,19}$/;
 /** Marks a number that was quoted as a string to get it through `JSON.parse()`. */
 const MARK = String.raw`\u0000`;
 const MARKED = /^\0-?\d{1,20}$/;
@@ -82,7 +82,9 @@ export function parseExactJson(text: string): unknown {
   // Parsed first in any case: on a string that is never closed, TEXTS_AND_NUMBERS takes quadratic time.
   const json: unknown = JSON.parse(text);
   if (!LONG_NUMBER.test(text)) return json;
-  const marked = text.replace(TEXTS_AND_NUMBERS, (each) => (WHOLE.test(each) ? `"${MARK}${each}"` : each));
+  const marked = text.replace(TEXTS_AND_NUMBERS, (each) =>
+    LONG_INTEGER.test(each) ? `"${MARK}${each}"` : each,
+  );
   return withBigints(JSON.parse(marked));
 }
 

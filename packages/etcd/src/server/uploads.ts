@@ -25,16 +25,16 @@ export const UPLOAD_LIMITS: UploadLimits = {
 };
 
 /** Aborts a request for this reason. It is called at most once. */
-type GiveUp = (reason: StatusError) => void;
+type AbortUpload = (reason: StatusError) => void;
 
 export class Upload {
   bytes = 0;
   readonly begunMs = performance.now();
 
-  constructor(readonly giveUp: GiveUp) {}
+  constructor(readonly giveUp: AbortUpload) {}
 }
 
-export class Share {
+export class UploadBudget {
   readonly #bytesMax: number;
   readonly #uploadsMax: number;
   /** The oldest first. */
@@ -46,10 +46,10 @@ export class Share {
     this.#uploadsMax = uploadsMax;
   }
 
-  begin(giveUp: GiveUp): Upload {
+  begin(giveUp: AbortUpload): Upload {
     const [oldest] = this.#uploads;
     if (oldest !== undefined && this.#uploads.size >= this.#uploadsMax)
-      this.#giveUp(oldest, status('tooManyRequests'));
+      this.#abort(oldest, status('tooManyRequests'));
     const upload = new Upload(giveUp);
     this.#uploads.add(upload);
     return upload;
@@ -65,7 +65,7 @@ export class Share {
     upload.bytes = bytes;
     if (this.#bytes <= this.#bytesMax) return;
     for (const oldest of this.#uploads) {
-      if (oldest.bytes > 0) this.#giveUp(oldest, status('tooManyRequests'));
+      if (oldest.bytes > 0) this.#abort(oldest, status('tooManyRequests'));
       if (this.#bytes <= this.#bytesMax) return;
     }
   }
@@ -78,33 +78,30 @@ export class Share {
   expire(beforeMs: number): void {
     for (const oldest of this.#uploads) {
       if (oldest.begunMs >= beforeMs) return;
-      this.#giveUp(
-        oldest,
-        new StatusError(CODE.deadlineExceeded, 'kvd: the message did not come to its end'),
-      );
+      this.#abort(oldest, new StatusError(CODE.deadlineExceeded, 'kvd: the message did not come to its end'));
     }
   }
 
-  #giveUp(upload: Upload, reason: StatusError): void {
+  #abort(upload: Upload, reason: StatusError): void {
     this.end(upload);
     upload.giveUp(reason);
   }
 }
 
 export class Uploads {
-  readonly known: Share;
-  readonly strangers: Share;
-  readonly #wholeMs: number;
+  readonly known: UploadBudget;
+  readonly strangers: UploadBudget;
+  readonly #timeoutMs: number;
 
   constructor({ knownBytes, strangerBytes, strangersMax, wholeMs }: UploadLimits = UPLOAD_LIMITS) {
-    this.known = new Share(knownBytes);
-    this.strangers = new Share(strangerBytes, strangersMax);
-    this.#wholeMs = wholeMs;
+    this.known = new UploadBudget(knownBytes);
+    this.strangers = new UploadBudget(strangerBytes, strangersMax);
+    this.#timeoutMs = wholeMs;
   }
 
   /** Aborts the uploads that have timed out. Must be called periodically. */
   expire(): void {
-    const beforeMs = performance.now() - this.#wholeMs;
+    const beforeMs = performance.now() - this.#timeoutMs;
     this.known.expire(beforeMs);
     this.strangers.expire(beforeMs);
   }

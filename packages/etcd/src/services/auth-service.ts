@@ -9,7 +9,7 @@ import {
   type AuthReport,
   certificateIdOf,
   hasSecret,
-  NO_MORE,
+  NO_EXTENDED_RIGHTS,
   type RangeAccess,
   type RangeGrant,
   type ReportedToken,
@@ -33,9 +33,9 @@ import {
 import { isEmpty, type KeyRange, NO_BYTES, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
 import { read } from '../kv/reads.js';
 import { changeAtRevision, type GuardableChange } from '../kv/writes.js';
-import { Done, Empty, response } from '../codec/kv-messages.js';
+import { HeaderOnlyResponse, Empty, response } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
-import { forAll, unary } from './method.js';
+import { allowUnauthenticated, unary } from './method.js';
 import { CODE, isStatus, status, StatusError, type StatusName } from './status.js';
 
 const ROOT_USER = 'root';
@@ -54,7 +54,7 @@ const KEYS = { key: bytes(2), range_end: bytes(3) };
 const Permission = define({ permType: oneOf(1, ['READ', 'WRITE', 'READWRITE']), ...KEYS });
 
 export const AUTH = [
-  unary('etcdserverpb.Auth/AuthEnable', '/v3/auth/enable', Empty, Done, async (caller) => {
+  unary('etcdserverpb.Auth/AuthEnable', '/v3/auth/enable', Empty, HeaderOnlyResponse, async (caller) => {
     const { ports } = caller;
     const { enabled } = await readRights(caller, true);
     const reason = enabled ? null : await ports.whyRightsAreWorthless();
@@ -67,10 +67,10 @@ export const AUTH = [
       throw new StatusError(CODE.failedPrecondition, NO_PASSWORD);
     });
   }),
-  unary('etcdserverpb.Auth/AuthDisable', '/v3/auth/disable', Empty, Done, (caller) =>
+  unary('etcdserverpb.Auth/AuthDisable', '/v3/auth/disable', Empty, HeaderOnlyResponse, (caller) =>
     changeRights(caller, { type: 'auth-disable' }, () => null),
   ),
-  forAll(
+  allowUnauthenticated(
     unary(
       'etcdserverpb.Auth/AuthStatus',
       '/v3/auth/status',
@@ -83,7 +83,7 @@ export const AUTH = [
       },
     ),
   ),
-  forAll(
+  allowUnauthenticated(
     unary(
       'etcdserverpb.Auth/Authenticate',
       '/v3/auth/authenticate',
@@ -111,10 +111,10 @@ export const AUTH = [
     'etcdserverpb.Auth/UserAdd',
     '/v3/auth/user/add',
     define({ name, password: string(2), options: message(3, define({ no_password: bool(1) })) }),
-    Done,
+    HeaderOnlyResponse,
     async (caller, { name, password: text, options }) => {
       if (name === '') throw status('userEmpty');
-      const isNew: Check = (report) => (userIn(report, name) ? 'userExists' : null);
+      const isNew: AuthChangeCheck = (report) => (userIn(report, name) ? 'userExists' : null);
       // Checked before the password is hashed, because that takes long.
       await checkRights(caller, isNew);
       const password = options?.no_password ? null : await caller.ports.logins.newPassword(text, caller);
@@ -122,7 +122,7 @@ export const AUTH = [
       const token = certificateIdOf(name);
       return changeRights(
         caller,
-        { type: 'token-create', name, token, rights: NO_RIGHTS, more: NO_MORE, password },
+        { type: 'token-create', name, token, rights: NO_RIGHTS, more: NO_EXTENDED_RIGHTS, password },
         isNew,
       );
     },
@@ -142,18 +142,23 @@ export const AUTH = [
       return { users: tokens.map(({ name }) => name) };
     },
   ),
-  unary('etcdserverpb.Auth/UserDelete', '/v3/auth/user/delete', ByName, Done, (caller, { name }) =>
-    changeRights(caller, { type: 'token-revoke', name }, (report) =>
-      report.enabled && name === ROOT_USER ? 'invalidAuthMgmt' : noUser(report, name),
-    ),
+  unary(
+    'etcdserverpb.Auth/UserDelete',
+    '/v3/auth/user/delete',
+    ByName,
+    HeaderOnlyResponse,
+    (caller, { name }) =>
+      changeRights(caller, { type: 'token-revoke', name }, (report) =>
+        report.enabled && name === ROOT_USER ? 'invalidAuthMgmt' : noUser(report, name),
+      ),
   ),
   unary(
     'etcdserverpb.Auth/UserChangePassword',
     '/v3/auth/user/changepw',
     Login,
-    Done,
+    HeaderOnlyResponse,
     async (caller, { name, password: text }) => {
-      const exists: Check = (report) => noUser(report, name);
+      const exists: AuthChangeCheck = (report) => noUser(report, name);
       await checkRights(caller, exists);
       const password = await caller.ports.logins.newPassword(text, caller);
       return changeRights(caller, { type: 'token-password', name, password }, exists);
@@ -163,7 +168,7 @@ export const AUTH = [
     'etcdserverpb.Auth/UserGrantRole',
     '/v3/auth/user/grant',
     define({ user: string(1), role: string(2) }),
-    Done,
+    HeaderOnlyResponse,
     (caller, { user: name, role }) =>
       changeRights(
         caller,
@@ -175,7 +180,7 @@ export const AUTH = [
     'etcdserverpb.Auth/UserRevokeRole',
     '/v3/auth/user/revoke',
     define({ name, role: string(2) }),
-    Done,
+    HeaderOnlyResponse,
     (caller, { name, role }) =>
       changeRights(caller, { type: 'token-role', name, role, given: false }, (report) => {
         if (report.enabled && name === ROOT_USER && role === ROOT_ROLE) return 'invalidAuthMgmt';
@@ -183,12 +188,18 @@ export const AUTH = [
       }),
   ),
 
-  unary('etcdserverpb.Auth/RoleAdd', '/v3/auth/role/add', ByName, Done, (caller, { name: role }) => {
-    if (role === '') throw status('roleEmpty');
-    return changeRights(caller, { type: 'role-create', role }, (report) =>
-      roleIn(report, role) ? 'roleExists' : null,
-    );
-  }),
+  unary(
+    'etcdserverpb.Auth/RoleAdd',
+    '/v3/auth/role/add',
+    ByName,
+    HeaderOnlyResponse,
+    (caller, { name: role }) => {
+      if (role === '') throw status('roleEmpty');
+      return changeRights(caller, { type: 'role-create', role }, (report) =>
+        roleIn(report, role) ? 'roleExists' : null,
+      );
+    },
+  ),
   unary(
     'etcdserverpb.Auth/RoleGet',
     '/v3/auth/role/get',
@@ -204,16 +215,21 @@ export const AUTH = [
     const { roles } = await readRights(caller, true);
     return { roles: roles?.map(({ name }) => name) };
   }),
-  unary('etcdserverpb.Auth/RoleDelete', '/v3/auth/role/delete', ByRole, Done, (caller, { role }) =>
-    changeRights(caller, { type: 'role-delete', role }, (report) =>
-      report.enabled && role === ROOT_ROLE ? 'invalidAuthMgmt' : noRole(report, role),
-    ),
+  unary(
+    'etcdserverpb.Auth/RoleDelete',
+    '/v3/auth/role/delete',
+    ByRole,
+    HeaderOnlyResponse,
+    (caller, { role }) =>
+      changeRights(caller, { type: 'role-delete', role }, (report) =>
+        report.enabled && role === ROOT_ROLE ? 'invalidAuthMgmt' : noRole(report, role),
+      ),
   ),
   unary(
     'etcdserverpb.Auth/RoleGrantPermission',
     '/v3/auth/role/grant',
     define({ name, perm: message(2, Permission) }),
-    Done,
+    HeaderOnlyResponse,
     (caller, { name: role, perm }) => {
       if (perm === null) throw status('permissionNotGiven');
       const access = ACCESS[perm.permType];
@@ -230,7 +246,7 @@ export const AUTH = [
     'etcdserverpb.Auth/RoleRevokePermission',
     '/v3/auth/role/revoke',
     define({ role: string(1), ...KEYS }),
-    Done,
+    HeaderOnlyResponse,
     (caller, { role, ...keys }) => {
       const { from, to } = grantRangeOf(keys);
       const isSame = (other: KeyRange): boolean =>
@@ -249,7 +265,7 @@ export const AUTH = [
  * Returns the error with which etcd would reject a change, given the current users and roles, or null if it would
  * accept it.
  */
-type Check = (report: AuthReport) => StatusName | null;
+type AuthChangeCheck = (report: AuthReport) => StatusName | null;
 
 /** All tokens and roles if `list` is true, which only admins may see; else those of the caller. */
 async function readRights(caller: Caller, list: boolean): Promise<AuthReport> {
@@ -266,7 +282,7 @@ async function ownOrAny<Found>(
 }
 
 /** @throws StatusError */
-async function checkRights(caller: Caller, check: Check): Promise<void> {
+async function checkRights(caller: Caller, check: AuthChangeCheck): Promise<void> {
   const refusal = check(await readRights(caller, true));
   if (refusal !== null) throw status(refusal);
 }
@@ -281,8 +297,8 @@ async function checkRights(caller: Caller, check: Check): Promise<void> {
 async function changeRights(
   caller: Caller,
   command: GuardableChange,
-  check: Check,
-): Promise<DraftOf<typeof Done>> {
+  check: AuthChangeCheck,
+): Promise<DraftOf<typeof HeaderOnlyResponse>> {
   const endMs = performance.now() + caller.timeoutMs;
   const concernsRoot =
     command.type === 'auth-resume' ||

@@ -22,16 +22,16 @@ import {
   strings,
   whole,
 } from '../codec/message.js';
-import { inTurn } from '../kv/long-answers.js';
+import { inTurn } from '../kv/large-response-limiter.js';
 import { presentRevision, read } from '../kv/reads.js';
-import { ById, Done, Empty, response } from '../codec/kv-messages.js';
+import { ById, HeaderOnlyResponse, Empty, response } from '../codec/kv-messages.js';
 import type { Caller, KeysHash } from '../ports.js';
-import { ETCD_VERSION, etcdRevision, kvdRevision, termOf } from './identity.js';
-import { forAll, type Method, stream, unary } from './method.js';
+import { ETCD_VERSION, etcdRevision, kvdRevision, termOf } from './id-mapping.js';
+import { allowUnauthenticated, type Method, stream, unary } from './method.js';
 import { CODE, status, StatusError, statusOf } from './status.js';
 
 /** The member fields common to a replica's status and the leader's report. */
-type Told = Pick<MemberReport, 'id' | 'address' | 'role'>;
+type MemberSummary = Pick<MemberReport, 'id' | 'address' | 'role'>;
 
 const Member = define({
   ID: int64(1),
@@ -60,13 +60,19 @@ export const CLUSTER = [
     response({ member: message(2, Member), members: messages(3, Member) }),
     async (caller, { peerURLs, isLearner }) => {
       const addresses = peerURLs.map(addressIn);
-      const isMeant = ({ address }: Pick<Told, 'address'>): boolean => addresses.includes(address);
-      const report = await askMembers(caller, null);
-      if (report.members.some(isMeant)) throw status('peerUrlExists');
-      const replicaId = report.waiting.find(isMeant)?.id;
+      const matchesPeerUrl = ({ address }: Pick<MemberSummary, 'address'>): boolean =>
+        addresses.includes(address);
+      const report = await requestMembers(caller, null);
+      if (report.members.some(matchesPeerUrl)) throw status('peerUrlExists');
+      const replicaId = report.waiting.find(matchesPeerUrl)?.id;
       if (replicaId === undefined)
         throw new StatusError(CODE.failedPrecondition, howToAdd(addresses, report));
-      const added = await askMembers(caller, { type: 'add', replicaId, promote: !isLearner, replaces: 0 });
+      const added = await requestMembers(caller, {
+        type: 'add',
+        replicaId,
+        promote: !isLearner,
+        replaces: 0,
+      });
       const members = membersOf(caller, added.members);
       return { member: members.find(({ ID }) => ID === replicaId), members };
     },
@@ -92,7 +98,7 @@ export const CLUSTER = [
     Members,
     async (caller, { ID }) => {
       const { id } = await memberOf(caller, ID);
-      await askMembers(caller, { type: 'remove', replicaId: id });
+      await requestMembers(caller, { type: 'remove', replicaId: id });
       return { members: membersOf(caller).filter((member) => member.ID !== id) };
     },
   ),
@@ -104,7 +110,7 @@ export const CLUSTER = [
     async (caller, { ID }) => {
       const { id, role } = await memberOf(caller, ID);
       if (role !== 'learner') throw status('memberNotLearner');
-      await askMembers(caller, { type: 'promote', replicaId: id });
+      await requestMembers(caller, { type: 'promote', replicaId: id });
       return { members: membersOf(caller) };
     },
   ),
@@ -123,7 +129,7 @@ async function checkAdmin({ token, ports }: Caller): Promise<void> {
  * Requests the member list from the leader, after applying `change` if there is one.
  * @throws StatusError
  */
-async function askMembers(caller: Caller, change: MemberChange | null): Promise<MembersReport> {
+async function requestMembers(caller: Caller, change: MemberChange | null): Promise<MembersReport> {
   return (await read(caller, { type: 'members', change, plan: false, force: false }, 'members')).report;
 }
 
@@ -148,7 +154,7 @@ function howToAdd([address = 'HOST:PORT']: readonly string[], { members, waiting
 
 function membersOf(
   { ports }: Caller,
-  members: readonly Told[] = ports.replica.status().members,
+  members: readonly MemberSummary[] = ports.replica.status().members,
 ): DraftOf<typeof Member>[] {
   return members.map(({ id, address, role }) => ({
     ID: id,
@@ -160,7 +166,7 @@ function membersOf(
 }
 
 /** @throws StatusError when there is no such member */
-async function memberOf(caller: Caller, id: Int64): Promise<Told> {
+async function memberOf(caller: Caller, id: Int64): Promise<MemberSummary> {
   await catchUp(caller);
   const member = caller.ports.replica.status().members.find((each) => each.id === id);
   if (member === undefined) throw status('memberNotFound');
@@ -222,13 +228,13 @@ export const MAINTENANCE = [
     'etcdserverpb.Maintenance/MoveLeader',
     '/v3/maintenance/transfer-leadership',
     define({ targetID: whole(1) }),
-    Done,
+    HeaderOnlyResponse,
     async (caller, { targetID: replicaId }) => {
       const { id, leader, members } = caller.ports.replica.status();
       // etcd's clients find the leader themselves and send this call to it.
       if (id !== leader) throw status('notLeader');
       if (!members.some((member) => member.id === replicaId)) throw status('badTransferee');
-      await askMembers(caller, { type: 'move-leader', replicaId });
+      await requestMembers(caller, { type: 'move-leader', replicaId });
     },
   ),
   unary(
@@ -264,21 +270,25 @@ export const MAINTENANCE = [
     '/v3/maintenance/hashkv',
     HashKVRequest,
     HashKVResponse,
-    async (caller, { revision: asked }) => {
+    async (caller, { revision: requested }) => {
       const { hash, revision, compactRevision } = await hashKeys(
         caller,
-        asked === 0 ? null : kvdRevision(asked),
+        requested === 0 ? null : kvdRevision(requested),
       );
       return {
-        header: asked === 0 ? caller.headers.at(revision) : null,
+        header: requested === 0 ? caller.headers.at(revision) : null,
         hash: crc32(hash),
         compact_revision: compactRevision === 0 ? NEVER_COMPACTED : etcdRevision(compactRevision),
         hash_revision: etcdRevision(revision),
       };
     },
   ),
-  notOffered('etcdserverpb.Maintenance/Snapshot', '/v3/maintenance/snapshot', 'use kvctl snapshot save FILE'),
-  notOffered(
+  unsupported(
+    'etcdserverpb.Maintenance/Snapshot',
+    '/v3/maintenance/snapshot',
+    'use kvctl snapshot save FILE',
+  ),
+  unsupported(
     'etcdserverpb.Maintenance/Downgrade',
     '/v3/maintenance/downgrade',
     'install the older kvd on one replica after the other',
@@ -286,7 +296,7 @@ export const MAINTENANCE = [
 ];
 
 /** Defines a call that has no meaning in kvd. Its error message names the alternative. */
-function notOffered(name: string, path: string, instead: string): Method {
+function unsupported(name: string, path: string, instead: string): Method {
   return unary(name, path, Empty, Empty, () => {
     throw new StatusError(CODE.unimplemented, `kvd does not offer this: ${instead}`);
   });
@@ -306,23 +316,23 @@ async function hashKeys(caller: Caller, revision: Revision | null): Promise<Keys
   return inTurn(caller, () => ports.hashKeys(revision, () => !caller.isGone() && performance.now() < endMs));
 }
 
-const LOOK_MS = 1_000;
+const HEALTH_POLL_MS = 1_000;
 const SERVING_STATUS = ['UNKNOWN', 'SERVING', 'NOT_SERVING', 'SERVICE_UNKNOWN'];
 const HealthResponse = define({ status: oneOf(1, SERVING_STATUS) });
 
 export const HEALTH = [
   unary('grpc.health.v1.Health/Check', '', Empty, HealthResponse, (caller) => ({ status: healthOf(caller) })),
   stream('grpc.health.v1.Health/Watch', '', Empty, HealthResponse, (caller, answers) => {
-    let told = -1;
-    const tell = (): void => {
+    let lastSent = -1;
+    const sendIfChanged = (): void => {
       const present = healthOf(caller);
-      if (present !== told) answers.send({ status: present });
-      told = present;
+      if (present !== lastSent) answers.send({ status: present });
+      lastSent = present;
     };
-    const timer = setInterval(tell, LOOK_MS);
-    return { onMessage: tell, onClosed: () => clearInterval(timer) };
+    const timer = setInterval(sendIfChanged, HEALTH_POLL_MS);
+    return { onMessage: sendIfChanged, onClosed: () => clearInterval(timer) };
   }),
-].map(forAll);
+].map(allowUnauthenticated);
 
 function healthOf({ ports }: Caller): number {
   return SERVING_STATUS.indexOf(ports.replica.status().ready ? 'SERVING' : 'NOT_SERVING');

@@ -4,13 +4,13 @@ import { define, type DraftOf, whole } from '../codec/message.js';
 import { rangeStream } from '../kv/range-stream.js';
 import { keyValue, range } from '../kv/range.js';
 import { isEmpty, isOneKey, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
-import { checkReadable, presentRevision, readKey, readLimits, readRange } from '../kv/reads.js';
+import { checkReadable, presentRevision, readKey, readRevisionBounds, readRange } from '../kv/reads.js';
 import { checkPut, keepsSomething, txn } from '../kv/txn.js';
-import { change, guarded, hasGuards, readAfterChange, repeatable, transact } from '../kv/writes.js';
+import { change, guarded, hasGuards, readAfterChange, sendIdempotent, transact } from '../kv/writes.js';
 import {
   DeleteRangeRequest,
   DeleteRangeResponse,
-  Done,
+  HeaderOnlyResponse,
   PutRequest,
   PutResponse,
   RangeRequest,
@@ -21,7 +21,7 @@ import {
   TxnResponse,
 } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
-import { kvdRevision, leaseNumberOf } from './identity.js';
+import { kvdRevision, leaseNumberOf } from './id-mapping.js';
 import { serverStream, unary } from './method.js';
 import { status } from './status.js';
 
@@ -48,7 +48,7 @@ export const KV = [
     'etcdserverpb.KV/Compact',
     '/v3/kv/compaction',
     define({ revision: whole(1) }),
-    Done,
+    HeaderOnlyResponse,
     async (caller, { revision }) => ({
       header: caller.headers.at(await compact(caller, kvdRevision(revision))),
     }),
@@ -63,9 +63,9 @@ async function compact(caller: Caller, revision: Revision): Promise<Revision> {
   const command = { type: 'compact', revision } as const;
   if (revision > 0 && hasGuards(caller))
     return (await change(caller, guarded(command, { historyFrom: revision }), 'applied')).revision;
-  const present = await readLimits(caller, SMALLEST_KEY);
+  const present = await readRevisionBounds(caller, SMALLEST_KEY);
   if (revision > present.revision) throw status('futureRevision');
-  if (revision > present.compactRevision) await repeatable(caller, command, 'done');
+  if (revision > present.compactRevision) await sendIdempotent(caller, command, 'done');
   // A new etcd can be compacted up to its first revision, where there is nothing to compact.
   else if (present.compactRevision > 0) throw status('compacted');
   return present.revision;

@@ -1,11 +1,11 @@
 /** etcd's Lease service (etcdserverpb/rpc.proto). TTLs are in seconds in this API. */
 import { type Lease, type LeaseId, LEASE_TTL_MS_MAX, rangeOfKey } from '@kvd/protocol';
-import { bool, define, type Int64, int64, manyBytes, messages, whole } from '../codec/message.js';
+import { bool, define, type Int64, int64, repeatedBytes, messages, whole } from '../codec/message.js';
 import { checkReadable, read } from '../kv/reads.js';
-import { change, changeAtRevision, repeatable } from '../kv/writes.js';
-import { ById, Done, Empty, response } from '../codec/kv-messages.js';
+import { change, changeAtRevision, sendIdempotent } from '../kv/writes.js';
+import { ById, HeaderOnlyResponse, Empty, response } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
-import { leaseIdOf, leaseNumberOf } from './identity.js';
+import { leaseIdOf, leaseNumberOf } from './id-mapping.js';
 import { stream, unary } from './method.js';
 import { asStatus, isStatus, status, StatusError } from './status.js';
 
@@ -30,10 +30,20 @@ export const LEASES = [
       return { header: caller.headers.at(revision), ID: ID === 0 ? lease : ID, TTL: ttlMs / SECOND_MS };
     },
   ),
-  unary('etcdserverpb.Lease/LeaseRevoke', '/v3/lease/revoke', ById, Done, async (caller, { ID }) => {
-    const { revision } = await change(caller, { type: 'lease-revoke', lease: leaseNumberOf(ID) }, 'deleted');
-    return { header: caller.headers.at(revision) };
-  }),
+  unary(
+    'etcdserverpb.Lease/LeaseRevoke',
+    '/v3/lease/revoke',
+    ById,
+    HeaderOnlyResponse,
+    async (caller, { ID }) => {
+      const { revision } = await change(
+        caller,
+        { type: 'lease-revoke', lease: leaseNumberOf(ID) },
+        'deleted',
+      );
+      return { header: caller.headers.at(revision) };
+    },
+  ),
   // Responses are sent in request order.
   stream(
     'etcdserverpb.Lease/LeaseKeepAlive',
@@ -61,7 +71,7 @@ export const LEASES = [
     'etcdserverpb.Lease/LeaseTimeToLive',
     '/v3/lease/timetolive',
     define({ ID: int64(1), keys: bool(2) }),
-    response({ ...LEASE, grantedTTL: whole(4), keys: manyBytes(5) }),
+    response({ ...LEASE, grantedTTL: whole(4), keys: repeatedBytes(5) }),
     async (caller, { ID, keys: wantsKeys }) => {
       // For id 0, kvd would return all leases.
       const [lease] = ID > 0 ? await leasesFrom(caller, leaseNumberOf(ID), 0) : [];
@@ -98,7 +108,7 @@ export const LEASES = [
  */
 async function renew(caller: Caller, id: Int64): Promise<number | StatusError> {
   try {
-    const { ttlMs } = await repeatable(
+    const { ttlMs } = await sendIdempotent(
       caller,
       { type: 'lease-keep-alive', lease: leaseNumberOf(id) },
       'lease',

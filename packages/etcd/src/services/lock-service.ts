@@ -22,10 +22,10 @@ import { keyValue } from '../kv/range.js';
 import { type KeyRange, NO_BYTES } from '../kv/ranges.js';
 import { readRange } from '../kv/reads.js';
 import { change, transact } from '../kv/writes.js';
-import { Done, KeyValue, response } from '../codec/kv-messages.js';
+import { HeaderOnlyResponse, KeyValue, response } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
-import { etcdRevision, kvdRevision, leaseNumberOf } from './identity.js';
-import { type Answers, stream, unary, waiting } from './method.js';
+import { etcdRevision, kvdRevision, leaseNumberOf } from './id-mapping.js';
+import { type ResponseStream, stream, unary, waiting } from './method.js';
 import { asStatus, CODE, status, StatusError } from './status.js';
 
 /** The lease TTL for a contender that specifies no lease, as in etcd. */
@@ -48,7 +48,10 @@ export const LOCKS = [
       response({ key: bytes(2) }),
       async (caller, { name, lease }) => {
         const contender = await enter(caller, name, lease, NO_BYTES);
-        return { header: caller.headers.at(await waitForTurn(caller, name, contender)), key: contender.key };
+        return {
+          header: caller.headers.at(await waitUntilHolder(caller, name, contender)),
+          key: contender.key,
+        };
       },
     ),
   ),
@@ -56,7 +59,7 @@ export const LOCKS = [
     'v3lockpb.Lock/Unlock',
     '/v3/lock/unlock',
     define({ key: bytes(1) }),
-    Done,
+    HeaderOnlyResponse,
     async (caller, { key }) => {
       const { revision } = await change(caller, { type: 'delete', key }, 'deleted');
       return { header: caller.headers.at(revision) };
@@ -68,10 +71,10 @@ export const LOCKS = [
       '/v3/election/campaign',
       define({ ...LOCK, value: bytes(3) }),
       response({ leader: message(2, LeaderKey) }),
-      async (caller, { name, lease: asked, value }) => {
-        const contender = await enter(caller, name, asked, value);
+      async (caller, { name, lease: requestedLease, value }) => {
+        const contender = await enter(caller, name, requestedLease, value);
         const { key, createRevision, lease, revision } = contender;
-        await waitForTurn(caller, name, contender);
+        await waitUntilHolder(caller, name, contender);
         return {
           header: caller.headers.at(revision),
           leader: { name, key, rev: etcdRevision(createRevision), lease },
@@ -83,7 +86,7 @@ export const LOCKS = [
     'v3electionpb.Election/Proclaim',
     '/v3/election/proclaim',
     define({ leader: message(1, LeaderKey), value: bytes(2) }),
-    Done,
+    HeaderOnlyResponse,
     async (caller, { leader, value }) => {
       const revision = await announce(caller, contenderOf(leader), value);
       if (revision === null) throw new StatusError(CODE.unknown, 'election: not leader');
@@ -117,7 +120,7 @@ export const LOCKS = [
     'v3electionpb.Election/Resign',
     '/v3/election/resign',
     define({ leader: message(1, LeaderKey) }),
-    Done,
+    HeaderOnlyResponse,
     async (caller, { leader }) => ({
       header: caller.headers.at(await leave(caller, contenderOf(leader))),
     }),
@@ -149,11 +152,13 @@ function rangeOfAll(name: Uint8Array): KeyRange {
 async function enter(
   caller: Caller,
   name: Uint8Array,
-  asked: Int64,
+  requestedLease: Int64,
   value: Uint8Array,
 ): Promise<Contender & { readonly revision: Revision }> {
   const lease =
-    asked === 0 ? (await change(caller, { type: 'lease-grant', ttlMs: LEASE_MS }, 'lease')).lease : asked;
+    requestedLease === 0
+      ? (await change(caller, { type: 'lease-grant', ttlMs: LEASE_MS }, 'lease')).lease
+      : requestedLease;
   const key = Buffer.concat([name, SLASH, Buffer.from(lease.toString(16))]);
   const {
     results: [result],
@@ -174,7 +179,7 @@ async function enter(
  * Executes an operation only if the contender's key still has its create revision, and so has not passed to another
  * contender.
  */
-function ifStillIn(
+function ifKeyUnchanged(
   caller: Caller,
   { key, createRevision: number }: Contender,
   operation: TxnOperation,
@@ -189,19 +194,24 @@ async function announce(caller: Caller, contender: Contender, value: Uint8Array)
   const { key, createRevision, lease } = contender;
   // The condition would hold for a key that is absent.
   if (createRevision === 0) return null;
-  const done = await ifStillIn(caller, contender, { type: 'put', key, value, lease: leaseNumberOf(lease) });
+  const done = await ifKeyUnchanged(caller, contender, {
+    type: 'put',
+    key,
+    value,
+    lease: leaseNumberOf(lease),
+  });
   return done.succeeded ? done.revision : null;
 }
 
 async function leave(caller: Caller, contender: Contender): Promise<Revision> {
-  return (await ifStillIn(caller, contender, { type: 'delete', key: contender.key })).revision;
+  return (await ifKeyUnchanged(caller, contender, { type: 'delete', key: contender.key })).revision;
 }
 
 /**
  * Waits until no other contender is ahead of this one. Returns the revision at which that was observed.
  * @throws StatusError if its key is gone, or if the client has disconnected, in which case the key is deleted
  */
-async function waitForTurn(caller: Caller, name: Uint8Array, contender: Contender): Promise<Revision> {
+async function waitUntilHolder(caller: Caller, name: Uint8Array, contender: Contender): Promise<Revision> {
   for (;;) {
     const [entries, revision] = await contenders(caller, name);
     const own = entries.find(({ key }) => contender.key.equals(key));
@@ -220,14 +230,14 @@ async function waitForTurn(caller: Caller, name: Uint8Array, contender: Contende
 async function observe(
   caller: Caller,
   name: Uint8Array,
-  answers: Answers<DraftOf<typeof LeaderResponse>>,
+  answers: ResponseStream<DraftOf<typeof LeaderResponse>>,
 ): Promise<void> {
-  let told = 0;
+  let lastSentRevision = 0;
   while (!caller.isGone()) {
     const [[first], revision] = await contenders(caller, name);
-    if (first !== undefined && first.modRevision !== told)
+    if (first !== undefined && first.modRevision !== lastSentRevision)
       answers.send({ header: caller.headers.at(revision), kv: keyValue(first) });
-    told = first?.modRevision ?? 0;
+    lastSentRevision = first?.modRevision ?? 0;
     await nextChange(caller, rangeOfAll(name), revision);
   }
 }

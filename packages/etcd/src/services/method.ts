@@ -7,7 +7,7 @@ import type { Caller } from '../ports.js';
 import type { StatusError } from './status.js';
 
 /** The sending side of a streaming call. */
-export interface Answers<Response> {
+export interface ResponseStream<Response> {
   send(response: Response): void;
   /** Ends the call with an error, or successfully if `error` is null. */
   end(error: StatusError | null): void;
@@ -16,7 +16,7 @@ export interface Answers<Response> {
 }
 
 /** Receives what the client sends during a streaming call. */
-export interface Conversation<Request> {
+export interface StreamListener<Request> {
   onMessage(request: Request): void;
   /** The client will send nothing more. */
   onEnd?(): void;
@@ -25,7 +25,7 @@ export interface Conversation<Request> {
 }
 
 /** The types of the messages do not matter to a server. */
-interface Described {
+interface MethodDescriptor {
   readonly name: string;
   /** Its path in the JSON gateway; empty: it has none. */
   readonly path: string;
@@ -37,17 +37,17 @@ interface Described {
   readonly waits?: boolean;
 }
 
-export interface UnaryMethod extends Described {
+export interface UnaryMethod extends MethodDescriptor {
   readonly kind: 'unary';
   answer(caller: Caller, request: unknown): unknown;
 }
 
-export interface StreamMethod extends Described {
+export interface StreamMethod extends MethodDescriptor {
   readonly kind: 'stream';
-  open(caller: Caller, answers: Answers<unknown>): Conversation<unknown>;
+  open(caller: Caller, answers: ResponseStream<unknown>): StreamListener<unknown>;
 }
 
-export interface ServerStreamMethod extends Described {
+export interface ServerStreamMethod extends MethodDescriptor {
   readonly kind: 'server-stream';
   answer(caller: Caller, request: unknown): AsyncIterable<unknown>;
 }
@@ -70,7 +70,7 @@ export function stream<Request, Response>(
   path: string,
   request: Message<Request, unknown>,
   response: Message<unknown, Response>,
-  open: (caller: Caller, answers: Answers<Response>) => Conversation<Request>,
+  open: (caller: Caller, answers: ResponseStream<Response>) => StreamListener<Request>,
 ): Method {
   return { kind: 'stream', name, path, request, response, open };
 }
@@ -92,6 +92,6 @@ export function waiting(method: Method): Method {
   return { ...method, waits: true };
 }
 
-export function forAll(method: Method): Method {
+export function allowUnauthenticated(method: Method): Method {
   return { ...method, isForAll: true };
 }

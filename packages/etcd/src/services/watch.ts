@@ -7,22 +7,22 @@ import type { DraftOf } from '../codec/message.js';
 import { keyValue } from '../kv/range.js';
 import type { Event, WatchCreateRequest, WatchResponse } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
-import { etcdRevision } from './identity.js';
+import { etcdRevision } from './id-mapping.js';
 import { isStatus, StatusError, statusOf } from './status.js';
 import { EVENT, replayCompactRevision } from './watch-replay.js';
 
 type EventDraft = DraftOf<typeof Event>;
-type Told<Type> = Extract<WatchMessage, { type: Type }>;
+type WatchMessageOf<Type> = Extract<WatchMessage, { type: Type }>;
 
 /** A response without its header. A null `revision` means the current one. */
-export interface WatchAnswer extends Omit<DraftOf<typeof WatchResponse>, 'header'> {
+export interface WatchResponseBody extends Omit<DraftOf<typeof WatchResponse>, 'header'> {
   readonly revision: Revision | null;
 }
 
-export interface WatchMeans {
+export interface WatchOwner {
   /** Subscribes to the replica's events from this revision on. 0 means from now on. */
   open(fromRevision: Revision): void;
-  answer(answer: WatchAnswer): void;
+  answer(answer: WatchResponseBody): void;
   /** Ends the stream because this replica cannot continue, though another one can. */
   giveUp(): void;
   /** The watch is over. */
@@ -35,7 +35,7 @@ export class Watch {
   readonly #id: number;
   readonly #request: WatchCreateRequest;
   readonly #caller: Caller;
-  readonly #means: WatchMeans;
+  readonly #owner: WatchOwner;
   #fromRevision: Revision = 0;
   #isCreated = false;
   /** True while the watch is registered with the replica. */
@@ -46,18 +46,18 @@ export class Watch {
   #held: EventDraft[] = [];
   #heldRevision: Revision = 0;
   /** True if a fragment has been sent and the last fragment of its revision has not. */
-  #isInPieces = false;
+  #isFragmenting = false;
 
-  constructor(id: number, request: WatchCreateRequest, caller: Caller, means: WatchMeans) {
+  constructor(id: number, request: WatchCreateRequest, caller: Caller, owner: WatchOwner) {
     this.#id = id;
     this.#request = request;
     this.#caller = caller;
-    this.#means = means;
+    this.#owner = owner;
   }
 
   /** True if everything that has arrived has been sent. */
   get isWhole(): boolean {
-    return this.#isOpen && this.#held.length === 0 && !this.#isInPieces;
+    return this.#isOpen && this.#held.length === 0 && !this.#isFragmenting;
   }
 
   /**
@@ -78,7 +78,7 @@ export class Watch {
 
   begin(fromRevision: Revision): void {
     this.#fromRevision = fromRevision;
-    this.#means.open(fromRevision);
+    this.#owner.open(fromRevision);
   }
 
   /** Begins after the revision that this replica has reached, as etcd always does. */
@@ -88,7 +88,7 @@ export class Watch {
 
   /** Cancels the watch at the client's request, which may arrive before the watch has started. */
   cancel(): void {
-    this.#sayCreated(null);
+    this.#sendCreated(null);
     this.#isOver = true;
   }
 
@@ -96,7 +96,7 @@ export class Watch {
     switch (message.type) {
       case 'created':
         this.#isOpen = true;
-        return this.#sayCreated(this.#request.start_revision === 0 ? message.revision : null);
+        return this.#sendCreated(this.#request.start_revision === 0 ? message.revision : null);
       case 'events':
         return this.#onEvents(message);
       case 'progress':
@@ -107,45 +107,45 @@ export class Watch {
   }
 
   /** A watch without a start revision begins after the revision of this response. Clients resume it from there. */
-  #sayCreated(revision: Revision | null): void {
+  #sendCreated(revision: Revision | null): void {
     if (this.#isCreated) return;
     this.#isCreated = true;
-    this.#means.answer({ revision, watch_id: this.#id, created: true });
+    this.#owner.answer({ revision, watch_id: this.#id, created: true });
   }
 
   /** A revision is sent in one response, unless the client accepts fragments. */
-  #onEvents({ events, revision, more }: Told<'events'>): void {
+  #onEvents({ events, revision, more }: WatchMessageOf<'events'>): void {
     const { filters, fragment } = this.#request;
     for (const event of events)
       if (!filters.includes(event.type === 'put' ? EVENT.put : EVENT.delete)) this.#held.push(eventOf(event));
     this.#heldRevision = revision;
-    if (!more || fragment) this.#tellHeld(more);
+    if (!more || fragment) this.#flush(more);
   }
 
-  #tellHeld(more: boolean): void {
+  #flush(more: boolean): void {
     // Clients put fragments together until the last one, which may be empty after the filters.
-    if (this.#held.length === 0 && (more || !this.#isInPieces)) return;
+    if (this.#held.length === 0 && (more || !this.#isFragmenting)) return;
     const events = this.#held;
     this.#held = [];
-    this.#isInPieces = more;
-    this.#means.answer({ revision: this.#heldRevision, watch_id: this.#id, events, fragment: more });
+    this.#isFragmenting = more;
+    this.#owner.answer({ revision: this.#heldRevision, watch_id: this.#id, events, fragment: more });
   }
 
   /**
    * The rest of a revision may not concern this watch. In that case only this message signals that the revision is
    * complete.
    */
-  #onProgress({ revision, behind }: Told<'progress'>): void {
-    if (this.#held.length > 0 || this.#isInPieces) {
-      if (revision >= this.#heldRevision) this.#tellHeld(false);
+  #onProgress({ revision, behind }: WatchMessageOf<'progress'>): void {
+    if (this.#held.length > 0 || this.#isFragmenting) {
+      if (revision >= this.#heldRevision) this.#flush(false);
     } else if (this.#request.progress_notify && !behind) {
       // For a watch that starts in the future, the replica names a revision that it has not reached.
       const reached = this.#caller.ports.replica.status().revision;
-      if (revision <= reached) this.#means.answer({ revision, watch_id: this.#id });
+      if (revision <= reached) this.#owner.answer({ revision, watch_id: this.#id });
     }
   }
 
-  #onEnded(ending: Told<'ended'>): void {
+  #onEnded(ending: WatchMessageOf<'ended'>): void {
     const { code, resumeRevision } = ending;
     const isFirst = !this.#isOpen;
     this.#isOpen = false;
@@ -153,16 +153,16 @@ export class Watch {
       case 'KVD_COMPACTED':
         if (isFirst && resumeRevision === this.#fromRevision + 1 && !this.#isFromTheStart)
           return void this.#beginWithCompacted();
-        return this.#sayCompacted(resumeRevision - 1);
+        return this.#sendCompacted(resumeRevision - 1);
       case 'KVD_FORBIDDEN':
       case 'KVD_UNAUTHENTICATED':
       case 'KVD_OVERLOADED':
       case 'KVD_BAD_REQUEST':
-        return this.#sayCanceled(statusOf(ending, this.#caller.token).message);
+        return this.#sendCanceled(statusOf(ending, this.#caller.token).message);
       default:
         // There was no leader to determine the current revision, so start from the local one.
         if (isFirst && this.#fromRevision === 0) return this.beginHere();
-        return this.#means.giveUp();
+        return this.#owner.giveUp();
     }
   }
 
@@ -172,36 +172,36 @@ export class Watch {
     try {
       const events = await replayCompactRevision(this.#caller, this.#request, revision);
       if (this.#isOver) return;
-      this.#sayCreated(null);
+      this.#sendCreated(null);
       this.#onEvents({ type: 'events', previous: revision - 1, revision, more: false, events });
       this.begin(revision + 1);
     } catch (error) {
       if (this.#isOver) return;
       // Clients retry at the reported revision, so it has to be the next one: this one would be rejected again.
-      if (isStatus(error, 'compacted')) this.#sayCompacted(revision + 1);
-      else if (error instanceof StatusError && error.refusal !== null) this.#sayCanceled(error.message);
-      else this.#means.giveUp();
+      if (isStatus(error, 'compacted')) this.#sendCompacted(revision + 1);
+      else if (error instanceof StatusError && error.refusal !== null) this.#sendCanceled(error.message);
+      else this.#owner.giveUp();
     }
   }
 
   /** @param oldest the oldest revision at which the client may try to start a watch */
-  #sayCompacted(oldest: Revision): void {
-    this.#sayCreated(null);
+  #sendCompacted(oldest: Revision): void {
+    this.#sendCreated(null);
     this.#end();
     const compact_revision = etcdRevision(oldest);
-    this.#means.answer({ revision: null, watch_id: this.#id, canceled: true, compact_revision });
+    this.#owner.answer({ revision: null, watch_id: this.#id, canceled: true, compact_revision });
   }
 
   #end(): void {
     this.#isOver = true;
-    this.#means.close();
+    this.#owner.close();
   }
 
-  #sayCanceled(cancel_reason: string): void {
+  #sendCanceled(cancel_reason: string): void {
     this.#end();
     const answer = { revision: null, canceled: true, cancel_reason } as const;
-    if (this.#isCreated) this.#means.answer({ ...answer, watch_id: this.#id });
-    else this.#means.answer({ ...answer, watch_id: -1, created: true });
+    if (this.#isCreated) this.#owner.answer({ ...answer, watch_id: this.#id });
+    else this.#owner.answer({ ...answer, watch_id: -1, created: true });
   }
 }
 

@@ -4,14 +4,20 @@
  */
 import { KvdError } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
-import type { NewFile as ArchiveFile, ArchiveFolder, Base, Progress, Stretch } from '@kvd/store';
+import type {
+  PendingArchiveFile as ArchiveFile,
+  ArchiveDirectory,
+  BaseBackup,
+  ArchiveProgress,
+  RecoveryWindow,
+} from '@kvd/store';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fetchBytes } from '../backup/fetch-bytes.js';
 import type { Store } from '../backup/with-store.js';
 import { reasonOf, refused, unavailable } from '../errors.js';
-import type { Reach } from '../replicas.js';
+import type { ClusterAccess } from '../replicas.js';
 import { LogWriter } from './log-writer.js';
-import type { ArchiveFacts } from './metrics-port.js';
+import type { ArchiveMetrics } from './metrics-port.js';
 import { type Source, Sources } from './sources.js';
 
 /**
@@ -20,12 +26,12 @@ import { type Source, Sources } from './sources.js';
  */
 const SILENT_MS = 20_000;
 const RETRY_MS = 1_000;
-const KEEP_UP_MS = 60_000;
+const MAINTENANCE_INTERVAL_MS = 60_000;
 /**
  * How long to wait for an unreachable replica if it is the only one that may still have slots that the others have
  * truncated. The others keep truncating, so a longer wait may widen the gap.
  */
-const GAP_PATIENCE_MS = 20_000;
+const GAP_TIMEOUT_MS = 20_000;
 /** A log of this size is replayed within a minute or two. */
 const LOG_BYTES_MIN = 128 * 1024 * 1024;
 /** Interval between attempts to take a base snapshot. */
@@ -35,23 +41,23 @@ const BASE_POLL_MS = 100;
 
 const OLD = 'it runs a release of kvd before 0.3.0, which cannot be archived';
 
-export type Tell = (event: string, fields: JsonFields, words: string) => Promise<void>;
+export type ReportArchiveEvent = (event: string, fields: JsonFields, words: string) => Promise<void>;
 
-export interface FollowerOptions extends Reach {
+export interface FollowerOptions extends ClusterAccess {
   readonly signal: AbortSignal;
-  readonly tell: Tell;
+  readonly tell: ReportArchiveEvent;
   /** Retention period: recovery points older than this may be deleted. */
   readonly keepMs: number;
 }
 
-export class Follower {
+export class ArchiveFollower {
   readonly #store: Store;
-  readonly #folder: ArchiveFolder;
+  readonly #folder: ArchiveDirectory;
   readonly #options: FollowerOptions;
   readonly #sources: Sources;
   readonly #log: LogWriter;
   /** The latest base snapshot of the current stretch (a range of the log without gaps). */
-  #base: Base | null;
+  #base: BaseBackup | null;
   #isTakingBase = false;
   /** The earliest time for the next attempt to take a base snapshot. */
   #nextBaseMs = 0;
@@ -68,11 +74,11 @@ export class Follower {
 
   private constructor(
     store: Store,
-    folder: ArchiveFolder,
+    folder: ArchiveDirectory,
     options: FollowerOptions,
     clusterId: string,
-    stretch: Stretch | null,
-    progress: Progress | null,
+    stretch: RecoveryWindow | null,
+    progress: ArchiveProgress | null,
   ) {
     this.#store = store;
     this.#folder = folder;
@@ -84,14 +90,18 @@ export class Follower {
   }
 
   /** Reads the current state of the archive. The caller must hold the lock. */
-  static async open(store: Store, folder: ArchiveFolder, options: FollowerOptions): Promise<Follower> {
+  static async open(
+    store: Store,
+    folder: ArchiveDirectory,
+    options: FollowerOptions,
+  ): Promise<ArchiveFollower> {
     await folder.tidy();
     const clusterId = (await folder.clusterId()) ?? '';
     const last = clusterId === '' ? undefined : (await store.readArchive(folder)).stretches.at(-1);
-    return new Follower(store, folder, options, clusterId, last ?? null, await folder.progress());
+    return new ArchiveFollower(store, folder, options, clusterId, last ?? null, await folder.progress());
   }
 
-  get facts(): ArchiveFacts {
+  get facts(): ArchiveMetrics {
     const { progress } = this.#log;
     const last = this.#base;
     const newestMs = last === null ? this.#withoutBaseMs : (progress?.completeMs ?? last.wallMs);
@@ -117,7 +127,7 @@ export class Follower {
         await this.#checkCluster(found.source);
         if (found.type === 'cut') {
           this.#cutSinceMs ??= performance.now();
-          if (found.missing.length > 0 && performance.now() - this.#cutSinceMs < GAP_PATIENCE_MS) {
+          if (found.missing.length > 0 && performance.now() - this.#cutSinceMs < GAP_TIMEOUT_MS) {
             await this.#wait(`only ${found.missing.join(', ')} may still have slot ${this.#log.next}`);
             continue;
           }
@@ -154,7 +164,7 @@ export class Follower {
     const who =
       silent.length === 0
         ? `no replica has slot ${next} any more`
-        : `the replicas that answer have slot ${next} no more, and ${silent.join(', ')} said nothing for ${GAP_PATIENCE_MS / 1_000} s`;
+        : `the replicas that answer have slot ${next} no more, and ${silent.join(', ')} said nothing for ${GAP_TIMEOUT_MS / 1_000} s`;
     const words = `GAP: ${who}. What was done from there to the next base cannot be brought back`;
     await this.#options.tell('gap', { slot: next, silent }, words);
   }
@@ -184,7 +194,7 @@ export class Follower {
     } catch (error) {
       if (signal.aborted) return;
       // Buffered entries stay in memory. Nothing more is read until the disk has free space.
-      if (isOfDisk(error)) return await this.#wait(`${this.#folder.path}: ${reasonOf(error)}`);
+      if (isDiskError(error)) return await this.#wait(`${this.#folder.path}: ${reasonOf(error)}`);
       this.#sources.failed(source.address);
       // Flush now: the cluster may be lost, and this process may be next.
       await this.#log.save().catch(() => undefined);
@@ -208,7 +218,7 @@ export class Follower {
     const why = whyNewBase(this.#base, version, this.#log.bytes);
     if (why !== '' && !this.#isTakingBase && performance.now() >= this.#nextBaseMs)
       void this.#takeBase(source, why);
-    if (this.#keepingUp === null && performance.now() - this.#keptUpMs >= KEEP_UP_MS)
+    if (this.#keepingUp === null && performance.now() - this.#keptUpMs >= MAINTENANCE_INTERVAL_MS)
       this.#keepingUp = this.#keepUp();
   }
 
@@ -216,7 +226,7 @@ export class Follower {
     const { keepMs, tell } = this.#options;
     try {
       const { savedThrough } = this.#log;
-      const slot = await this.#store.keepUpArchive(this.#folder, keepMs);
+      const slot = await this.#store.maintainArchive(this.#folder, keepMs);
       if (slot < savedThrough && this.#base !== null) {
         this.#forgetBase();
         await tell(
@@ -266,7 +276,7 @@ export class Follower {
       );
     } catch (error) {
       await file?.drop().catch(() => undefined);
-      const reason = isOfDisk(error) ? `${this.#folder.path}: ${reasonOf(error)}` : reasonOf(error);
+      const reason = isDiskError(error) ? `${this.#folder.path}: ${reasonOf(error)}` : reasonOf(error);
       if (!signal.aborted) await tell('no-base', { reason }, `no new base: ${reason}`);
     } finally {
       this.#isTakingBase = false;
@@ -284,7 +294,7 @@ export class Follower {
 }
 
 /** Returns true for an error of the archive's disk. Network errors arrive wrapped in kvctl's own errors. */
-function isOfDisk(error: unknown): boolean {
+function isDiskError(error: unknown): boolean {
   return error instanceof Error && 'syscall' in error;
 }
 
@@ -292,7 +302,7 @@ function isOfDisk(error: unknown): boolean {
  * Returns the reason that a new base snapshot is needed, or '' if none is. `version` is the replica's version;
  * `logBytes` is the size of the log since the last snapshot.
  */
-function whyNewBase(last: Base | null, version: string, logBytes: number): string {
+function whyNewBase(last: BaseBackup | null, version: string, logBytes: number): string {
   if (last === null) return 'the log begins here';
   // A release with a bug fix may compute a different state from the same log.
   if (last.version !== version) return `kvd ${version} goes on after ${last.version}`;

@@ -1,5 +1,11 @@
 /** Buffers chosen log entries and writes them to the archive as a part (a log segment) every few seconds. */
-import type { ArchiveFolder, PartBuilder, Progress, ReadItem, Stretch } from '@kvd/store';
+import type {
+  ArchiveDirectory,
+  SegmentBuilder,
+  ArchiveProgress,
+  DecodedLogItem,
+  RecoveryWindow,
+} from '@kvd/store';
 import type { Store } from '../backup/with-store.js';
 
 /** How often a part is written. This bounds how much of the latest changes can be missing from the archive. */
@@ -16,10 +22,10 @@ export class LogWriter {
   /** The last slot written to the archive's disk. */
   savedThrough = 0;
   /** Everything chosen up to this point is on the archive's disk. */
-  progress: Progress | null;
+  progress: ArchiveProgress | null;
   /** Size of the log since the last base snapshot, in bytes. */
   bytes: number;
-  #part: PartBuilder | null = null;
+  #part: SegmentBuilder | null = null;
   #partSinceMs = 0;
   /** True if the state hash after the last entry is known. */
   #isMarked = false;
@@ -28,10 +34,10 @@ export class LogWriter {
 
   constructor(
     private readonly store: Store,
-    private readonly folder: ArchiveFolder,
+    private readonly folder: ArchiveDirectory,
     /** The last stretch of the archive, or null for a new archive. */
-    stretch: Stretch | null,
-    progress: Progress | null,
+    stretch: RecoveryWindow | null,
+    progress: ArchiveProgress | null,
   ) {
     this.next = stretch === null ? null : stretch.lastSlot + 1;
     this.savedThrough = stretch?.lastSlot ?? 0;
@@ -43,12 +49,12 @@ export class LogWriter {
   }
 
   /** Consumes one item of a replica's log stream. Resolves when the writer is ready for more (backpressure). */
-  async take(read: ReadItem): Promise<void> {
+  async take(read: DecodedLogItem): Promise<void> {
     const { item } = read;
     switch (item.type) {
       case 'origin':
         await this.save();
-        this.#part = new this.store.PartBuilder(read.bytes);
+        this.#part = new this.store.SegmentBuilder(read.bytes);
         if (this.next === null) {
           this.next = item.firstSlot;
           this.first = item.firstSlot;

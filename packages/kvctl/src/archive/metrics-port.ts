@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { reasonOf, usage } from '../errors.js';
 
-export interface ArchiveFacts {
+export interface ArchiveMetrics {
   /** Archive lag: the age of the newest point in time that can be restored. */
   readonly behindMs: number;
   readonly revision: number;
@@ -33,12 +33,14 @@ export function parseMetricsAddress(given: string): HostPort {
  * Returns a function that closes the listener.
  * @throws CliError usage if the port cannot be bound
  */
-export async function serveMetrics(where: HostPort, read: () => ArchiveFacts): Promise<() => void> {
+export async function serveMetrics(where: HostPort, read: () => ArchiveMetrics): Promise<() => void> {
   const server = createServer((request, response) => {
     request.resume();
-    const isAsked = request.url?.split('?', 1)[0] === '/metrics';
-    response.writeHead(isAsked ? 200 : 404, { 'Content-Type': 'text/plain; version=0.0.4; charset=utf-8' });
-    response.end(isAsked ? textOf(read()) : 'metrics are at /metrics\n');
+    const isMetricsPath = request.url?.split('?', 1)[0] === '/metrics';
+    response.writeHead(isMetricsPath ? 200 : 404, {
+      'Content-Type': 'text/plain; version=0.0.4; charset=utf-8',
+    });
+    response.end(isMetricsPath ? textOf(read()) : 'metrics are at /metrics\n');
   });
   try {
     server.listen(where);
@@ -52,7 +54,7 @@ export async function serveMetrics(where: HostPort, read: () => ArchiveFacts): P
   };
 }
 
-function textOf({ behindMs, revision, gaps, baseMs }: ArchiveFacts): string {
+function textOf({ behindMs, revision, gaps, baseMs }: ArchiveMetrics): string {
   const lines = [
     ['behind_seconds', 'gauge', 'Age of the newest moment that can be brought back', behindMs / 1_000],
     ['revision', 'gauge', 'The last revision in the archive', revision],

@@ -1,5 +1,11 @@
 /** Selects the replica from which an archive streams the log, following leader and membership changes. */
-import { askReplicas, numberOf, type Reach, type ReplicaReport, textOf } from '../replicas.js';
+import {
+  fetchReplicaReports,
+  numberOf,
+  type ClusterAccess,
+  type ReplicaReport,
+  textOf,
+} from '../replicas.js';
 
 export interface Source {
   readonly address: string;
@@ -7,7 +13,7 @@ export interface Source {
 }
 
 /** The replica to read from, or the reason that none is usable now. */
-export type Found =
+export type SourceSelection =
   | { readonly type: 'source'; readonly source: Source }
   /**
    * Every reachable replica has truncated its log past the slot. `missing` lists the members that did not respond and
@@ -17,17 +23,17 @@ export type Found =
   | { readonly type: 'nobody'; readonly reason: string };
 
 /** A replica that failed is ranked last for this long. */
-const SHUNNED_MS = 30_000;
+const FAILURE_PENALTY_MS = 30_000;
 /** Tolerated lag: a few slots are always in flight. */
 const BEHIND_SLOTS = 1_000;
 
 export class Sources {
-  readonly #options: Reach;
+  readonly #options: ClusterAccess;
   /** The last known members. They are contacted when none of the endpoints responds. */
   #members: readonly string[] = [];
   readonly #failedMs = new Map<string, number>();
 
-  constructor(options: Reach) {
+  constructor(options: ClusterAccess) {
     this.#options = options;
   }
 
@@ -39,10 +45,10 @@ export class Sources {
    * Prefers followers, to keep load off the leader. `slot` is the first slot needed, or null for any. Replicas of a
    * cluster other than `clusterId` are ignored as long as one replica of that cluster responds; '' matches any cluster.
    */
-  async find(slot: number | null, clusterId: string): Promise<Found> {
+  async find(slot: number | null, clusterId: string): Promise<SourceSelection> {
     const { endpoints, timeoutMs, tls } = this.#options;
     const asked = [...new Set([...endpoints, ...this.#members])];
-    const reports = await askReplicas(asked, timeoutMs, Math.min(timeoutMs, 1_000), tls);
+    const reports = await fetchReplicaReports(asked, timeoutMs, Math.min(timeoutMs, 1_000), tls);
     const reachable = reports.filter((report) => report.reachable);
     if (reachable.length > 0) this.#members = reports.map(({ address }) => address);
     const withState = reachable.filter(hasState);
@@ -66,10 +72,10 @@ export class Sources {
 
   #rank(report: ReplicaReport, newest: number): number {
     const failedMs = this.#failedMs.get(report.address) ?? Number.NEGATIVE_INFINITY;
-    const isShunned = performance.now() - failedMs < SHUNNED_MS;
+    const hasFailedRecently = performance.now() - failedMs < FAILURE_PENALTY_MS;
     const isBehind = numberOf(report, 'chosenThrough') < newest - BEHIND_SLOTS;
     const isReady = report.status['ready'] === true && !isBehind;
-    return (isShunned ? 4 : 0) + (isReady ? 0 : 2) + (textOf(report, 'role') === 'leader' ? 1 : 0);
+    return (hasFailedRecently ? 4 : 0) + (isReady ? 0 : 2) + (textOf(report, 'role') === 'leader' ? 1 : 0);
   }
 }
 

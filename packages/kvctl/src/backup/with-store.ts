@@ -36,7 +36,7 @@ export async function withStore<T>(work: (store: Store) => Promise<T>, about?: s
  * Prints a restored cluster and the commands that start its replicas. `fields` and `lines` describe what it was
  * restored from.
  */
-export function tellRestored(
+export function printRestored(
   { out }: Context,
   cluster: SeededCluster,
   fields: JsonFields,

@@ -22,7 +22,7 @@ import {
 } from '@peculiar/x509';
 import { createHash, createPublicKey, type KeyObject, webcrypto, X509Certificate } from 'node:crypto';
 import { refused } from '../errors.js';
-import { DAY_MS, endOf } from './facts.js';
+import { DAY_MS, endOf } from './certificate-info.js';
 import type { Host } from './names.js';
 
 const CA_DAYS = 3_650;
@@ -50,7 +50,7 @@ interface Signer {
   readonly algorithm: { readonly name: string; readonly hash: string };
 }
 
-export interface Life {
+export interface CertificateLifetime {
   readonly nowMs: number;
   /** Validity period of the certificate, capped at the expiry of the CA. */
   readonly days: number;
@@ -119,7 +119,7 @@ export class Authority {
     host: Host,
     also: readonly Host[],
     publicKey: KeyObject,
-    life: Life,
+    life: CertificateLifetime,
   ): Promise<X509Certificate> {
     const names = [host, ...also.filter(({ name }) => name !== host.name)];
     const usages = [ExtendedKeyUsage.serverAuth, ExtendedKeyUsage.clientAuth];
@@ -131,13 +131,17 @@ export class Authority {
    * The certificate names no host and is valid for client authentication only, so its holder cannot impersonate a
    * replica.
    */
-  issueForClient(client: string, publicKey: KeyObject, life: Life): Promise<X509Certificate> {
+  issueForClient(client: string, publicKey: KeyObject, life: CertificateLifetime): Promise<X509Certificate> {
     const names: JsonGeneralNames = [{ type: 'url', value: `urn:kvd:client:${client}` }];
     return this.#issue(client, names, [ExtendedKeyUsage.clientAuth], publicKey, life);
   }
 
   /** Reissues `old` for the same names with a later expiry. */
-  issueAgain(old: X509Certificate, publicKey: KeyObject, life: Life): Promise<X509Certificate> {
+  issueAgain(
+    old: X509Certificate,
+    publicKey: KeyObject,
+    life: CertificateLifetime,
+  ): Promise<X509Certificate> {
     return this.#signAgain(old, publicKey, life.nowMs, this.#endOfLife(life));
   }
 
@@ -146,7 +150,7 @@ export class Authority {
     names: JsonGeneralNames,
     usages: ExtendedKeyUsage[],
     publicKey: KeyObject,
-    life: Life,
+    life: CertificateLifetime,
   ): Promise<X509Certificate> {
     return sign(this.signer, this.#issuer, {
       // A common name is limited to 64 characters. A longer host name appears in full only in the subjectAltName, which
@@ -183,7 +187,7 @@ export class Authority {
     return { subject: new Parsed(raw).subjectName, publicKey };
   }
 
-  #endOfLife({ nowMs, days }: Life): number {
+  #endOfLife({ nowMs, days }: CertificateLifetime): number {
     return Math.min(nowMs + days * DAY_MS, this.endMs);
   }
 }

@@ -7,7 +7,7 @@ import { createPrivateKey, generateKeyPairSync, type KeyObject, X509Certificate 
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { reasonOf, refused } from '../errors.js';
-import { NewFile } from '../io/files.js';
+import { AtomicFileWriter } from '../io/files.js';
 import type { Authority } from './authority.js';
 
 /** The name of the CA's own files. */
@@ -115,7 +115,7 @@ export class CertificateFiles {
   }
 
   async #write(file: string, text: string, overwrite: boolean, mode: number): Promise<void> {
-    const sink = await NewFile.open(file, overwrite, mode);
+    const sink = await AtomicFileWriter.open(file, overwrite, mode);
     try {
       await sink.write(Buffer.from(text));
       await sink.commit();

@@ -22,14 +22,14 @@ import { SNAPSHOT } from '../commands/snapshot.js';
 import { JOURNAL, WATCH } from '../commands/watch.js';
 import { readVersion } from '../paths.js';
 import { COMPLETION, ownShell, SHELL_NAMES } from './completion-scripts.js';
-import { ASKS } from './define/globals.js';
+import { CONNECTS } from './define/globals.js';
 import { MEMBER } from './define/member.js';
 import { QUEUE } from './define/queue.js';
 import { TRIALS } from './define/trials.js';
 import { oneOf } from './option-kinds.js';
-import { type AnyRow, command, commandName, type Rows } from './table.js';
+import { type AnyCommandRow, command, commandName, type CommandRows } from './table.js';
 
-export const COMMANDS: Rows = {
+export const COMMANDS: CommandRows = {
   ...KEY_COMMANDS,
   ...WATCH,
   ...LEASES,
@@ -40,7 +40,7 @@ export const COMMANDS: Rows = {
   ...LOAD,
   status: command({
     about: 'show the state of every replica',
-    uses: ASKS,
+    uses: CONNECTS,
     more: 'Exits with 3 when no leader can be reached.',
     run: async (context) => (await import('../commands/status.js')).status(context),
   }),
@@ -97,7 +97,7 @@ export const GROUPS: Readonly<Record<string, string>> = {
 };
 
 /** Commands by name. A default command is also listed under its group: `kvctl chaos` is `kvctl chaos show`. */
-const ROWS: ReadonlyMap<string, readonly [words: string, row: AnyRow]> = new Map(
+const ROWS: ReadonlyMap<string, readonly [words: string, row: AnyCommandRow]> = new Map(
   Object.entries(COMMANDS).flatMap(([words, row]) =>
     [commandName(words), ...(row.isDefault ? [words.split(' ', 1)[0] ?? ''] : [])].map((name) => [
       name,
@@ -110,5 +110,5 @@ const ROWS: ReadonlyMap<string, readonly [words: string, row: AnyRow]> = new Map
 export const COMMAND_NAMES: readonly string[] = [...ROWS.keys()];
 
 /** Returns the usage string and the table row of a command. */
-export const commandNamed = (name: string): readonly [words: string, row: AnyRow] | undefined =>
+export const commandNamed = (name: string): readonly [words: string, row: AnyCommandRow] | undefined =>
   ROWS.get(name);

@@ -58,7 +58,7 @@ export async function completeKeys(client: KvdClient, typed: string, encoding: E
 export const OPERATION_NAMES = [...OPERATIONS.keys(), 'DEL'];
 const OWN_NAMES = ['COUNT', 'STATUS', 'HELP', 'EXIT', 'QUIT'];
 /** Commands that only make sense outside of the shell. */
-export const NOT_HERE = ['shell', 'completion'];
+export const NOT_IN_SHELL = ['shell', 'completion'];
 /** Matches the last word of a line, including its quotes. The final quote may be unterminated. */
 const LAST_WORD = /(?:"(?:\\.|[^"\\])*(?:"|$)|'[^']*(?:'|$)|\\.|[^\s'"\\])*$/;
 
@@ -104,7 +104,7 @@ function quotedLike(typed: string, key: string): string {
 /** Returns the names that begin with `typed`, in the same case. */
 function namesLike(typed: string): string[] {
   const commands = COMMAND_NAMES.map((name) => name.split(' ')[0] ?? '').filter(
-    (name) => !NOT_HERE.includes(name),
+    (name) => !NOT_IN_SHELL.includes(name),
   );
   const isLower = typed !== '' && typed === typed.toLowerCase();
   const names = [...OPERATION_NAMES, ...OWN_NAMES].map((name) => (isLower ? name.toLowerCase() : name));

@@ -79,7 +79,7 @@ export function shield(argv: readonly string[]): string[] {
  * Explains that -- is missing before a program. Otherwise the error would be about an option of that program.
  * @throws CliError usage
  */
-function refuseProgram(words: readonly string[], { words: name, end }: Named, takes: number): void {
+function refuseProgram(words: readonly string[], { words: name, end }: CommandWords, takes: number): void {
   const has = Object.entries(commandNamed(name.join(' '))?.[1].has ?? {});
   const own = has.flatMap(([option, kind]) => (kind.yargs('').type === 'boolean' ? [] : [`--${option}`]));
   const valued = [...WITH_VALUE, ...own];
@@ -94,13 +94,13 @@ function refuseProgram(words: readonly string[], { words: name, end }: Named, ta
   throw usage(`a program to run comes after --: ${right}`);
 }
 
-interface Named {
+interface CommandWords {
   readonly words: readonly string[];
   readonly end: number;
 }
 
 /** Returns the one or two words that name the command, and the index at which its operands can begin. */
-export function commandOf(words: readonly string[]): Named {
+export function commandOf(words: readonly string[]): CommandWords {
   const plain = words.flatMap((word, index) =>
     word.startsWith('-') || WITH_VALUE.includes(words[index - 1] ?? '') ? [] : [{ word, index }],
   );

@@ -8,24 +8,25 @@ import { usage } from '../errors.js';
  * How an option or operand is parsed and described. The command receives a `T`. `name` is the typed form, such as
  * --limit.
  */
-export interface Kind<T> {
+export interface OptionKind<T> {
   readonly yargs: (name: string) => Options;
   /** True if repeated values accumulate. Otherwise the last one wins. */
   readonly isList?: true;
   readonly type?: T;
 }
 
-const kind = <T>(options: Options): Kind<T> => ({ yargs: () => options });
+const kind = <T>(options: Options): OptionKind<T> => ({ yargs: () => options });
 
 /** A boolean flag: true if present. */
-export const flag = (describe: string): Kind<boolean> => kind({ type: 'boolean', default: false, describe });
+export const flag = (describe: string): OptionKind<boolean> =>
+  kind({ type: 'boolean', default: false, describe });
 
 /** A required string. */
-export const text = (describe: string): Kind<string> =>
+export const text = (describe: string): OptionKind<string> =>
   kind({ type: 'string', demandOption: true, requiresArg: true, describe });
 
 /** An optional string. */
-export const maybe = (describe: string): Kind<string | undefined> =>
+export const maybe = (describe: string): OptionKind<string | undefined> =>
   kind({ type: 'string', requiresArg: true, describe });
 
 /** One of a list of choices. Required unless `options` override that. */
@@ -33,10 +34,13 @@ export const oneOf = <T extends string>(
   choices: readonly T[],
   describe: string,
   options: Options = { demandOption: true },
-): Kind<T> => kind({ choices, describe, ...options });
+): OptionKind<T> => kind({ choices, describe, ...options });
 
 /** An optional value, parsed by `read`, which also receives the option name (such as --limit) for error messages. */
-export function read<T>(describe: string, read: (text: string, name: string) => T): Kind<T | undefined> {
+export function read<T>(
+  describe: string,
+  read: (text: string, name: string) => T,
+): OptionKind<T | undefined> {
   return {
     yargs: (name) => ({
       requiresArg: true,
@@ -53,20 +57,20 @@ export function readOr<T>(
   describe: string,
   fallback: string | undefined,
   reader: (text: string, name: string) => T,
-): Kind<T> {
+): OptionKind<T> {
   const { yargs } = read(describe, reader);
   const given = fallback === undefined ? { demandOption: true } : { default: fallback };
   return { yargs: (name) => ({ ...yargs(name), ...given }) };
 }
 
 /** A repeatable option. `words` is the number of words in one value. */
-export const several = (describe: string, words = 1): Kind<readonly string[]> => ({
+export const several = (describe: string, words = 1): OptionKind<readonly string[]> => ({
   yargs: () => ({ type: 'string', array: true, nargs: words, default: [], describe }),
   isList: true,
 });
 
 /** One or more operands. */
-export const many = (describe: string): Kind<readonly string[]> => ({
+export const many = (describe: string): OptionKind<readonly string[]> => ({
   yargs: () => ({ type: 'string', array: true, demandOption: true, describe }),
   isList: true,
 });
@@ -74,15 +78,15 @@ export const many = (describe: string): Kind<readonly string[]> => ({
 export const NUMBER_MAX = Number.MAX_SAFE_INTEGER;
 
 /** An optional integer. */
-export const number = (describe: string, min = 1, max = NUMBER_MAX): Kind<number | undefined> =>
+export const number = (describe: string, min = 1, max = NUMBER_MAX): OptionKind<number | undefined> =>
   read(describe, (text, name) => wholeNumber(name, text, min, max));
 
 /** An integer that defaults to `fallback`. */
-export const numberOr = (describe: string, fallback: number, min: number, max: number): Kind<number> =>
+export const numberOr = (describe: string, fallback: number, min: number, max: number): OptionKind<number> =>
   readOr(describe, String(fallback), (text, name) => wholeNumber(name, text, min, max));
 
 /** An optional number from 0 to 1. */
-export const fraction = (describe: string): Kind<number | undefined> =>
+export const fraction = (describe: string): OptionKind<number | undefined> =>
   read(describe, (text, name) => {
     const value = Number(text);
     if (text.trim() !== '' && value >= 0 && value <= 1) return value;
@@ -90,7 +94,7 @@ export const fraction = (describe: string): Kind<number | undefined> =>
   });
 
 /** An optional lease id. */
-export const lease = (describe: string): Kind<number | undefined> => read(describe, leaseOf);
+export const lease = (describe: string): OptionKind<number | undefined> => read(describe, leaseOf);
 
 /** The words after --. run-cli.ts converts them to a list before the command receives them. */
 export const program = kind<readonly string[]>({
@@ -119,23 +123,23 @@ export function leaseOf(given: string, name: string): number {
 }
 
 /** @param instead the revision option that conflicts with this one */
-export const at = (describe: string, instead = 'revision'): Kind<number | undefined> => {
-  const { yargs } = read(describe, momentOf);
+export const at = (describe: string, instead = 'revision'): OptionKind<number | undefined> => {
+  const { yargs } = read(describe, parseTimeOption);
   return { yargs: (name) => ({ ...yargs(name), conflicts: instead }) };
 };
 
 export const scratch = read(
   'bring the state of the archive back in this folder [the temporary directory]',
-  folderOf,
+  parseScratchDirectory,
 );
 
-function momentOf(given: string, name: string): number {
+function parseTimeOption(given: string, name: string): number {
   const ms = parseTime(given);
   if (ms === null) throw usage(`${name}: '${given}' is no time such as 2026-01-31T12:00:00Z`);
   return ms;
 }
 
-function folderOf(given: string): string {
+function parseScratchDirectory(given: string): string {
   if (statSync(given, { throwIfNoEntry: false })?.isDirectory() === true) return given;
   throw usage(`--scratch: there is no folder ${given}`);
 }
@@ -169,7 +173,7 @@ export const HOURS_MAX = 1_000_000;
 const UNITS_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: HOUR_MS, d: 24 * HOUR_MS };
 
 /** Parses a duration such as 30d into ms. Returns 0 if it is invalid. */
-export function spanOf(given: string): number {
+export function parseSpanMs(given: string): number {
   const [, count = '', unit = ''] = /^(\d{1,6})([smhd])$/.exec(given) ?? [];
   return Number(count) * (UNITS_MS[unit] ?? 0);
 }

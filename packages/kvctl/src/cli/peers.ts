@@ -12,12 +12,12 @@ export function parseMembers(text: string): SeedMember[] {
   const members = text.split(',').map((part) => parseMember(part.trim()));
   if (members.length > MEMBERS_MAX) throw usage(`--peers: at most ${MEMBERS_MAX} members are possible`);
   for (const [i, { replicaId, address }] of members.entries()) {
-    const twin = members.find(
+    const duplicate = members.find(
       (other, j) => j < i && (other.replicaId === replicaId || other.address === address),
     );
-    if (twin !== undefined)
+    if (duplicate !== undefined)
       throw usage(
-        `--peers: ${replicaId}=${address} and ${twin.replicaId}=${twin.address} contradict each other`,
+        `--peers: ${replicaId}=${address} and ${duplicate.replicaId}=${duplicate.address} contradict each other`,
       );
   }
   return members.sort((a, b) => a.replicaId - b.replicaId);

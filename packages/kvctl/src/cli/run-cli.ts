@@ -7,8 +7,8 @@ import { COMMANDS, GROUPS } from './commands.js';
 import { completeKeys, isBeforeKey } from './completion.js';
 import { defineGlobals, GLOBALS } from './define/globals.js';
 import { commandOf, findUnknown, plainText, shield, splitFlags, takeProgram, unshield } from './operands.js';
-import { type AnyRow, dashed, defineRows, type RunRow } from './table.js';
-import { helpAmidWords, refuseIdle, unknownOption, usageMessage, usedBy } from './usage-errors.js';
+import { type AnyCommandRow, dashed, defineRows, type RunRow } from './table.js';
+import { helpAmidWords, rejectUnusedOptions, unknownOption, usageMessage, usedBy } from './usage-errors.js';
 
 const HELP_COLUMNS_MAX = 80;
 /** The first argument that a completion script passes. */
@@ -36,7 +36,7 @@ export async function runCli(
   const cli = makeCli(words, async (row, args) => {
     keepLast(args, row);
     takeProgram(args);
-    refuseIdle(words, args, row);
+    rejectUnusedOptions(words, args, row);
     unshield(args);
     const context = contextOf(args);
     try {
@@ -143,7 +143,7 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
 }
 
 /** Where the parser has collected all values, keeps only the last one of each argument that is not a list. */
-function keepLast(args: Arguments, { has = {} }: AnyRow): void {
+function keepLast(args: Arguments, { has = {} }: AnyCommandRow): void {
   for (const [name, value] of Object.entries(args)) {
     const kind = has[dashed(name)];
     // The result of a custom coerce function is left as it is.

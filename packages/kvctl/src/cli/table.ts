@@ -6,23 +6,23 @@ import type { Arguments, Argv } from 'yargs';
 import type { Context, GlobalArgs } from '../context.js';
 import type { ExitCode } from '../errors.js';
 import type { GlobalOption } from './define/globals.js';
-import type { Kind } from './option-kinds.js';
+import type { OptionKind } from './option-kinds.js';
 
-export type { Kind };
+export type { OptionKind };
 
-type Kinds = Readonly<Record<string, Kind<unknown>>>;
+type Kinds = Readonly<Record<string, OptionKind<unknown>>>;
 
 type Camel<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<Camel<B>>}` : S;
 /** The parsed arguments of a command, by camel-case name: keepLease for --keep-lease. */
 export type Args<K extends Kinds> = {
-  readonly [N in keyof K as Camel<N>]: K[N] extends Kind<infer T> ? T : never;
+  readonly [N in keyof K as Camel<N>]: K[N] extends OptionKind<infer T> ? T : never;
 };
 
 /**
  * Extra inputs of a command handler. `shell` is injected because it depends on all commands, so no row may import it.
  * `kvdFlags` are the words after -- in `kvctl cluster up`.
  */
-export interface Parts {
+export interface CommandExtras {
   readonly shell: (context: Context) => Promise<ExitCode>;
   readonly kvdFlags: readonly string[] | undefined;
 }
@@ -42,11 +42,11 @@ interface Row<K extends Kinds, A = Args<K>> {
   /** Marks the command that its group runs when no subcommand is given. */
   readonly isDefault?: true;
   /** Returning no exit code means success. */
-  readonly run: (context: Context, args: A, parts: Parts) => Promise<ExitCode | void>;
+  readonly run: (context: Context, args: A, parts: CommandExtras) => Promise<ExitCode | void>;
 }
 
 /** A row with its argument types erased. */
-export type AnyRow = Row<Kinds, object>;
+export type AnyCommandRow = Row<Kinds, object>;
 
 /** Runs a command of kvctl from its words. */
 export type RunCommand = (
@@ -56,10 +56,10 @@ export type RunCommand = (
 ) => Promise<ExitCode>;
 
 /** Rows keyed by usage string, such as `put <key> <value>`. */
-export type Rows = Readonly<Record<string, AnyRow>>;
+export type CommandRows = Readonly<Record<string, AnyCommandRow>>;
 
-export function command<K extends Kinds>(row: Row<K>): AnyRow {
-  return row as unknown as AnyRow;
+export function command<K extends Kinds>(row: Row<K>): AnyCommandRow {
+  return row as unknown as AnyCommandRow;
 }
 
 /** The argument type that a command handler takes after its Context. */
@@ -76,16 +76,16 @@ export function late<M, F extends keyof M>(load: () => Promise<M>, name: F) {
 /** The words of a command without its operands: `queue add`. */
 export const commandName = (words: string): string => words.replace(/ [<[].*/, '');
 
-export type RunRow = (row: AnyRow, args: Arguments<GlobalArgs>) => Promise<void>;
+export type RunRow = (row: AnyCommandRow, args: Arguments<GlobalArgs>) => Promise<void>;
 
 /** `groups` has the help text of each command group (commands with a common first word). */
 export function defineRows(
   cli: Argv<GlobalArgs>,
-  rows: Rows,
+  rows: CommandRows,
   groups: Readonly<Record<string, string>>,
   run: RunRow,
 ): void {
-  const define = (to: Argv<GlobalArgs>, words: string, row: AnyRow): void => {
+  const define = (to: Argv<GlobalArgs>, words: string, row: AnyCommandRow): void => {
     to.command(
       row.isDefault ? [words, '$0'] : words,
       row.about,

@@ -10,7 +10,7 @@ import type { Arguments } from 'yargs';
 import { usage } from '../errors.js';
 import { COMMAND_NAMES, commandNamed, COMMANDS, GROUPS } from './commands.js';
 import { type GlobalOption, GLOBALS, TLS } from './define/globals.js';
-import { type AnyRow, commandName } from './table.js';
+import { type AnyCommandRow, commandName } from './table.js';
 
 /** Names that other tools use, and the command that kvctl has for each. */
 const OTHER_NAMES: Readonly<Record<string, string>> = {
@@ -140,7 +140,7 @@ const SETTINGS: readonly GlobalOption[] = ['endpoints', ...TLS, 'timeout', 'prin
  * True when an option is accepted by a command that does not use it. --endpoints is not accepted by `kvctl
  * cluster`, which works on the cluster in --dir.
  */
-export function mayBeIdle(name: GlobalOption, command: string): boolean {
+export function mayBeUnused(name: GlobalOption, command: string): boolean {
   return SETTINGS.includes(name) && !(name === 'endpoints' && command.startsWith('cluster'));
 }
 
@@ -169,10 +169,10 @@ export function typedAmong(words: readonly string[]): readonly GlobalOption[] {
  * @param args the same words as parsed by yargs
  * @throws CliError usage for an option that has no effect on this command
  */
-export function refuseIdle(words: readonly string[], args: Arguments, row: AnyRow): void {
+export function rejectUnusedOptions(words: readonly string[], args: Arguments, row: AnyCommandRow): void {
   const command = args._.join(' ');
   const [form, used] = row.form?.(args) ?? ['', row.uses];
-  const idle = typedAmong(words).find((name) => !used.includes(name) && !mayBeIdle(name, command));
+  const idle = typedAmong(words).find((name) => !used.includes(name) && !mayBeUnused(name, command));
   if (idle === undefined) return;
   // Only kvctl cluster refuses --endpoints.
   const instead = idle === 'endpoints' ? '; --dir says which it works on' : '';

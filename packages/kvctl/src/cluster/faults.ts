@@ -46,7 +46,7 @@ export async function findReplica(
 }
 
 /** Applies `action` to a replica. `role` and `ms` are used by the actions that need them. */
-export async function inflict(
+export async function applyFaultAction(
   cluster: LocalCluster,
   id: number,
   action: unknown,

@@ -8,7 +8,7 @@ import { describeError, reasonOf, refused, usage } from '../errors.js';
 import { makeDirectory } from '../io/files.js';
 
 /** A replica that was added after the cluster was created. */
-export interface Joined {
+export interface JoinedReplica {
   readonly id: number;
   readonly witness: boolean;
 }
@@ -18,7 +18,7 @@ export interface Layout {
   /** The number of founding members. Their ids begin at 1. */
   readonly replicas: number;
   /** In the order in which they were added. */
-  readonly joined: readonly Joined[];
+  readonly joined: readonly JoinedReplica[];
   /** The port of replica 1. Replica N uses this port plus N - 1. */
   readonly port: number;
   /** Flags passed to every kvd. */
@@ -48,7 +48,7 @@ export function etcdPortOf(option: unknown): number | undefined {
 }
 
 /** The layout that the user requests. Omitted fields keep their current value or get their default. */
-export interface LayoutWish {
+export interface LayoutOptions {
   readonly replicas?: number | undefined;
   readonly port?: number | undefined;
   readonly flags?: readonly string[] | undefined;
@@ -93,27 +93,27 @@ export function writeLayout(dir: string, layout: Layout): void {
  * Returns the layout to start with.
  * @throws CliError usage if the requested options conflict with the existing layout
  */
-export function decideLayout(dir: string, present: Layout | null, wish: LayoutWish): Layout {
-  if (present !== null && wish.replicas !== undefined && wish.replicas !== present.replicas) {
+export function decideLayout(dir: string, present: Layout | null, requested: LayoutOptions): Layout {
+  if (present !== null && requested.replicas !== undefined && requested.replicas !== present.replicas) {
     throw usage(
-      `${dir} holds a cluster of ${present.replicas} replicas, not ${wish.replicas}: leave --replicas out, ` +
+      `${dir} holds a cluster of ${present.replicas} replicas, not ${requested.replicas}: leave --replicas out, ` +
         'or choose another --dir, or remove this one',
     );
   }
-  const replicas = present?.replicas ?? wish.replicas ?? 5;
-  const port = wish.port ?? present?.port ?? 15_000;
+  const replicas = present?.replicas ?? requested.replicas ?? 5;
+  const port = requested.port ?? present?.port ?? 15_000;
   if (!Number.isSafeInteger(replicas) || replicas < 1 || replicas > REPLICAS_MAX) {
     throw usage(`--replicas: ${replicas} is not a number from 1 to ${REPLICAS_MAX}`);
   }
   if (!Number.isSafeInteger(port) || port < 1 || port + replicas - 1 > 65_535) {
     throw usage(`--port: ${port} leaves no room for the ports of ${replicas} replicas`);
   }
-  const flags = wish.flags ?? present?.flags ?? [];
+  const flags = requested.flags ?? present?.flags ?? [];
   const joined = present?.joined ?? [];
-  if (present?.secure === true && wish.secure === false)
+  if (present?.secure === true && requested.secure === false)
     throw usage(`${dir} holds a cluster with TLS and tokens: leave --secure out`);
-  const secure = wish.secure ?? present?.secure ?? false;
-  const etcd = wish.etcd ?? present?.etcd ?? 0;
+  const secure = requested.secure ?? present?.secure ?? false;
+  const etcd = requested.etcd ?? present?.etcd ?? 0;
   const sampleLoaded = present?.sampleLoaded ?? false;
   return { version: 1, replicas, joined, port, flags, secure, etcd, sampleLoaded };
 }

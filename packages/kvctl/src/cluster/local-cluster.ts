@@ -17,12 +17,12 @@ import { createServer } from 'node:net';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { CliError, refused, unavailable, usage } from '../errors.js';
-import { type HttpAnswer, httpCall, HttpError, parseObject } from '../http.js';
+import { type HttpCallResponse, httpCall, HttpError, parseObject } from '../http.js';
 import { makeDirectory } from '../io/files.js';
 import { kvdBin } from '../paths.js';
-import { askReplicas, type ReplicaReport } from '../replicas.js';
+import { fetchReplicaReports, type ReplicaReport } from '../replicas.js';
 import { until } from '../stop.js';
-import { HOST, type Joined, type Layout, readLayout, writeLayout } from './layout.js';
+import { HOST, type JoinedReplica, type Layout, readLayout, writeLayout } from './layout.js';
 import { readProcessFile, removeProcessFile, writeProcessFile } from './process-file.js';
 import { Secrets } from './secrets.js';
 
@@ -182,7 +182,7 @@ export class LocalCluster {
 
   /** The status of the replicas, as reported by those that are running. */
   reports(timeoutMs = PROBE_MS): Promise<ReplicaReport[]> {
-    return askReplicas(
+    return fetchReplicaReports(
       this.idsOf('running').map((id) => this.addressOf(id)),
       timeoutMs,
       undefined,
@@ -223,7 +223,7 @@ export class LocalCluster {
   async waitReady(id: number, { timeoutMs, isWithStart }: ReadyWait, signal?: AbortSignal): Promise<void> {
     let deadlineMs = performance.now() + timeoutMs;
     let why = 'no answer yet';
-    let patienceEndMs = Number.POSITIVE_INFINITY;
+    let catchUpDeadlineMs = Number.POSITIVE_INFINITY;
     while (!signal?.aborted) {
       if (this.isStopped(id)) throw await this.endedError(id);
       try {
@@ -233,8 +233,8 @@ export class LocalCluster {
         if (answer.status === 200 && role !== 'founding') return;
         // It responds, but is lagging or has no vote. With --readmit manual, that may need an operator.
         if (ready === true && role !== 'founding')
-          patienceEndMs = Math.min(patienceEndMs, performance.now() + CATCH_UP_MS);
-        if (performance.now() > patienceEndMs) return;
+          catchUpDeadlineMs = Math.min(catchUpDeadlineMs, performance.now() + CATCH_UP_MS);
+        if (performance.now() > catchUpDeadlineMs) return;
         // A joining replica serves no requests until it is a member, and a witness has no state to query.
         const knows = (role === 'learner' || role === 'witness') && clusterId !== '';
         if (knows && this.joinedOf(id) !== undefined) return;
@@ -254,14 +254,14 @@ export class LocalCluster {
     return parseObject((await this.ask(id, '/v1/status')).body);
   }
 
-  private ask(id: number, target: string): Promise<HttpAnswer> {
+  private ask(id: number, target: string): Promise<HttpCallResponse> {
     // Send no token: a replica that is not yet a member cannot verify one, and reports its role to unauthenticated
     // clients.
     const how = { tls: this.tls, headers: { authorization: '' } };
     return httpCall('GET', this.addressOf(id), target, PROBE_MS, undefined, how);
   }
 
-  private joinedOf(id: number): Joined | undefined {
+  private joinedOf(id: number): JoinedReplica | undefined {
     return this.layout.joined.find((joined) => joined.id === id);
   }
 
@@ -319,8 +319,8 @@ export class LocalCluster {
     const more = this.joinedOf(id) === undefined ? this.layout.flags : withoutFounding(this.layout.flags);
     const own = ['--id', String(id), ...this.wayIn(id), '--data', this.pathOf(id)];
     const { etcd } = this.layout;
-    const door = etcd === 0 ? [] : ['--etcd', `${HOST}:${etcd + id - 1}`];
-    const flags = [...own, ...(this.secrets?.kvdFlags ?? []), ...door, ...more];
+    const etcdFlags = etcd === 0 ? [] : ['--etcd', `${HOST}:${etcd + id - 1}`];
+    const flags = [...own, ...(this.secrets?.kvdFlags ?? []), ...etcdFlags, ...more];
     const log = openSync(this.pathOf(id, '.log'), 'a');
     try {
       const child = spawn(process.execPath, [kvdBin, ...flags], {

@@ -5,14 +5,14 @@ import { defined } from '../context.js';
 import { type CliError, refused } from '../errors.js';
 import { clusterCommand } from '../paths.js';
 import { requireReplicaPlatform } from '../platform.js';
-import { decideLayout, type LayoutWish, readLayout, writeLayout } from './layout.js';
+import { decideLayout, type LayoutOptions, readLayout, writeLayout } from './layout.js';
 import { LocalCluster } from './local-cluster.js';
 
 /**
  * Saves the requested layout and returns the cluster.
  * @throws CliError if it is running with a different layout
  */
-export function openForStart(dir: string, wish: LayoutWish): LocalCluster {
+export function openForStart(dir: string, requested: LayoutOptions): LocalCluster {
   requireReplicaPlatform();
   const full = path.resolve(dir);
   const found = readLayout(full);
@@ -20,17 +20,17 @@ export function openForStart(dir: string, wish: LayoutWish): LocalCluster {
   // The replicas have no data if the first start failed or the data was removed. In that case any option may be
   // changed, and those that are not given keep their values.
   const present = before?.hasData() ? found : null;
-  const layout = decideLayout(full, present, { ...found, ...defined(wish) });
+  const layout = decideLayout(full, present, { ...found, ...defined(requested) });
   if (before !== null && present !== null && !before.isDown) {
     const running = before.idsOf('running', 'paused', 'cut-off');
-    const isWhole = running.length === before.ids.length;
+    const areAllUp = running.length === before.ids.length;
     const isUp = (how: string): CliError =>
       refused(`the cluster in ${full} is up ${how} stop it with: ${clusterCommand('down', dir)}`);
     if (layout.port !== present.port)
       throw isUp(`at port ${present.port} (replicas ${running.join(', ')}): to change its port`);
-    if (isWhole && layout.etcd !== present.etcd) throw isUp('with other ports for etcd:');
+    if (areAllUp && layout.etcd !== present.etcd) throw isUp('with other ports for etcd:');
     if (layout.secure !== present.secure) throw isUp('without TLS:');
-    if (isWhole && !isDeepStrictEqual(layout.flags, present.flags))
+    if (areAllUp && !isDeepStrictEqual(layout.flags, present.flags))
       throw isUp(
         `${present.flags.length === 0 ? 'without flags' : `with ${present.flags.join(' ')}`}: to change them`,
       );

@@ -7,7 +7,7 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { refused } from '../errors.js';
 import { parseObject } from '../http.js';
-import { statOf } from '../program/offspring.js';
+import { statOf } from '../program/process-tree.js';
 
 export interface RunningProcess {
   readonly pid: number;

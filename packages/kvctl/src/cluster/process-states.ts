@@ -22,15 +22,15 @@ const STATES = ['running', 'stopped', 'paused', 'cut-off'] as const;
  * Returns UNKNOWN_PROCESSES if all replicas respond, or if the states are not available because kvctl does not manage
  * this cluster or the token lacks permission.
  */
-export async function askProcesses(
+export async function fetchProcessStates(
   reports: readonly ReplicaReport[],
   timeoutMs: number,
   tls: TlsDialler | null,
 ): Promise<Processes> {
-  const witness = reports.find(({ status }) => status['local'] === true);
-  if (witness === undefined || reports.every(({ reachable }) => reachable)) return UNKNOWN_PROCESSES;
+  const localReplica = reports.find(({ status }) => status['local'] === true);
+  if (localReplica === undefined || reports.every(({ reachable }) => reachable)) return UNKNOWN_PROCESSES;
   try {
-    const { body } = await httpCall('GET', witness.address, '/v1/local', timeoutMs, undefined, { tls });
+    const { body } = await httpCall('GET', localReplica.address, '/v1/local', timeoutMs, undefined, { tls });
     const { directory, replicas } = parseObject(body);
     const states = new Map(
       objectsIn(replicas).flatMap(({ id, state }) =>

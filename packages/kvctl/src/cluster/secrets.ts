@@ -14,7 +14,7 @@ import { CA, CertificateFiles } from '../cert/files.js';
 import { parseHost } from '../cert/names.js';
 import { makeDirectory } from '../io/files.js';
 import { ownToken, takeTokenFrom } from '../rights/own-token.js';
-import { askRights, changeRights, newToken, recoverAdmin } from '../rights/rights-client.js';
+import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../rights/auth-client.js';
 import { HOST } from './layout.js';
 
 const DAYS = 365;
@@ -70,10 +70,10 @@ export class Secrets {
     if (!existsSync(this.tokenFile)) writeFileSync(this.tokenFile, `${newToken()}\n`, { mode: 0o600 });
     this.useToken();
     const reach = { endpoints, timeoutMs: TIMEOUT_MS, tls: this.tls };
-    const { enabled, name } = await askRights(reach);
+    const { enabled, name } = await fetchAuthStatus(reach);
     if (enabled === true && name !== undefined) return;
     const id = tokenIdOf(readFileSync(this.tokenFile, 'utf8').trim());
     if (enabled === true) await recoverAdmin(dataDirectory, id, TIMEOUT_MS);
-    else await changeRights(reach, { enable: { name: 'admin', id } });
+    else await changeAuth(reach, { enable: { name: 'admin', id } });
   }
 }

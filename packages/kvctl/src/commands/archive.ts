@@ -1,14 +1,14 @@
 /** `kvctl archive`: continuous archiving of a cluster, and point-in-time recovery into a new cluster. */
 import type { ArchiveReport } from '@kvd/store';
 import { parseMetricsAddress, serveMetrics } from '../archive/metrics-port.js';
-import { tellRestored, withStore } from '../backup/with-store.js';
-import { ASKS } from '../cli/define/globals.js';
-import { at, number, read, scratch, spanOf, text } from '../cli/option-kinds.js';
+import { printRestored, withStore } from '../backup/with-store.js';
+import { CONNECTS } from '../cli/define/globals.js';
+import { at, number, read, scratch, parseSpanMs, text } from '../cli/option-kinds.js';
 import { NEW_CLUSTER } from '../cli/peers.js';
-import { command, type Rows } from '../cli/table.js';
+import { command, type CommandRows } from '../cli/table.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
-import { momentText, timeOf } from '../io/entries.js';
+import { pointInTimeText, timeOf } from '../io/entries.js';
 import { stopwatch, withProgress } from '../io/progress.js';
 import { requireReplicaPlatform } from '../platform.js';
 import { Stop } from '../stop.js';
@@ -16,14 +16,14 @@ import { Stop } from '../stop.js';
 const directory = text('the folder of the archive');
 
 function ageOf(given: string): number {
-  if (spanOf(given) > 0 && !given.endsWith('s')) return spanOf(given);
+  if (parseSpanMs(given) > 0 && !given.endsWith('s')) return parseSpanMs(given);
   throw usage(`--keep: '${given}' is no time such as 30d, 12h or 90m`);
 }
 
-export const ARCHIVE: Rows = {
+export const ARCHIVE: CommandRows = {
   'archive run <directory>': command({
     about: 'keep the archive up to date until it is stopped',
-    uses: ASKS,
+    uses: CONNECTS,
     has: {
       directory,
       keep: read('forget what is older, such as 30d, 12h or 90m [nothing]', ageOf),
@@ -35,8 +35,8 @@ export const ARCHIVE: Rows = {
     run: (context, { directory: where, keep = Number.POSITIVE_INFINITY, metrics }) =>
       withStore(async (store) => {
         const { endpoints, timeoutMs, tls, out } = context;
-        const { Follower } = await import('../archive/follower.js');
-        const folder = new store.ArchiveFolder(where);
+        const { ArchiveFollower: Follower } = await import('../archive/follower.js');
+        const folder = new store.ArchiveDirectory(where);
         await folder.clusterId();
         await folder.create();
         const unlock = await store.lockArchive(where);
@@ -68,7 +68,7 @@ export const ARCHIVE: Rows = {
     has: { directory },
     run: (context, args) =>
       withStore(async (store) =>
-        show(context, await store.readArchive(new store.ArchiveFolder(args.directory))),
+        show(context, await store.readArchive(new store.ArchiveDirectory(args.directory))),
       ),
   }),
 
@@ -78,7 +78,7 @@ export const ARCHIVE: Rows = {
     has: { directory },
     run: (context, args) =>
       withStore(async (store) => {
-        const folder = new store.ArchiveFolder(args.directory);
+        const folder = new store.ArchiveDirectory(args.directory);
         return show(
           context,
           await withProgress('checking', 'files', (onProgress) => store.checkArchive(folder, onProgress)),
@@ -108,15 +108,15 @@ export const ARCHIVE: Rows = {
         try {
           const { clusterId, state, comparedThrough, changedMs } = found;
           const { appliedThrough: slot, revision: was } = state;
-          const cluster = await store.seedBroughtBack(found, args.data, args.peers, args.revisionStep);
+          const cluster = await store.seedFromRestoredState(found, args.data, args.peers, args.revisionStep);
           const [ms, time] = took();
           const archive = { clusterId, slot, revision: was, changed: timeOf(changedMs), comparedThrough };
           const compared =
             comparedThrough >= slot
               ? 'the same as the replicas had'
               : `compared with the replicas' up to slot ${comparedThrough} of ${slot}`;
-          await tellRestored(context, cluster, { archive, ms }, [
-            `restored ${cluster.keys} keys as of ${momentText(was, changedMs, atMs)}`,
+          await printRestored(context, cluster, { archive, ms }, [
+            `restored ${cluster.keys} keys as of ${pointInTimeText(was, changedMs, atMs)}`,
             `${compared}, in ${time}`,
             `new cluster ${cluster.clusterId}, revision ${cluster.revision}`,
           ]);

@@ -2,32 +2,35 @@
  * `kvctl auth` and `kvctl token`: authentication, tokens and permissions. A new token is generated locally and only its
  * id is sent, so the secret appears nowhere but on stdout.
  */
-import { type JsonFields, prefixEnd, TOKEN_RATE_MAX, tokenIdOf, type Used } from '@kvd/protocol';
-import { ASKS } from '../cli/define/globals.js';
+import { type JsonFields, prefixEnd, TOKEN_RATE_MAX, tokenIdOf, type TokenStorageUsage } from '@kvd/protocol';
+import { CONNECTS } from '../cli/define/globals.js';
 import {
   flag,
-  type Kind,
+  type OptionKind,
   maybe,
   NUMBER_MAX,
   read,
   several,
   sizeOf,
   sizeText,
-  spanOf,
+  parseSpanMs,
   text,
   wholeNumber,
 } from '../cli/option-kinds.js';
-import { type Args, command, type Rows } from '../cli/table.js';
+import { type Args, command, type CommandRows } from '../cli/table.js';
 import type { Context } from '../context.js';
 import { usage } from '../errors.js';
 import { objectsIn } from '../http.js';
-import { askRights, changeRights, newToken, recoverAdmin } from '../rights/rights-client.js';
+import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../rights/auth-client.js';
 
 /** A leader election may have to finish first. */
 const RECOVER_MS = 15_000;
 
 /** A rate limit or quota of a token. `none` removes it. */
-const limit = (describe: string, reader: (given: string, flag: string) => number): Kind<number | undefined> =>
+const limit = (
+  describe: string,
+  reader: (given: string, flag: string) => number,
+): OptionKind<number | undefined> =>
   read(`${describe}; or none`, (given, flag) => (given === 'none' ? 0 : reader(given, flag)));
 
 const name = text('the name of the token, which the history shows');
@@ -46,12 +49,12 @@ const rights = {
   'max-bytes': limit('let its keys and their values take this much, as 1GB', sizeOf),
 };
 
-export const ACCESS: Rows = {
+export const ACCESS: CommandRows = {
   'auth enable': command({
     about: 'turn rights on, and print a token for an admin',
-    uses: ASKS,
+    uses: CONNECTS,
     run: async (context) => {
-      await tellToken(context, 'admin', (id) => ({ enable: { name: 'admin', id } }));
+      await issueToken(context, 'admin', (id) => ({ enable: { name: 'admin', id } }));
       context.out.advise(
         'kvctl: rights are on. Keep this token: it may do everything, and is not shown again',
       );
@@ -60,9 +63,9 @@ export const ACCESS: Rows = {
 
   'auth disable': command({
     about: 'turn rights off; the tokens stay',
-    uses: ASKS,
+    uses: CONNECTS,
     run: async (context) => {
-      await changeRights(context, { disable: true });
+      await changeAuth(context, { disable: true });
       await context.out.result({ enabled: false }, 'rights are off: everybody may do everything');
     },
   }),
@@ -80,9 +83,9 @@ export const ACCESS: Rows = {
 
   'auth status': command({
     about: 'say whether rights are on, and whose token this is',
-    uses: ASKS,
+    uses: CONNECTS,
     run: async (context) => {
-      const status = await askRights(context);
+      const status = await fetchAuthStatus(context);
       const who =
         typeof status['name'] === 'string'
           ? `, and this token is ${status['name']}${limitsText(status)}`
@@ -93,58 +96,59 @@ export const ACCESS: Rows = {
 
   'token create <name>': command({
     about: 'make a token, and print it once',
-    uses: ASKS,
+    uses: CONNECTS,
     has: rights,
     run: async (context, args) => {
-      const create = { ...rightsIn(args), ...limitsIn(args) };
-      await tellToken(context, args.name, (id) => ({ create: { ...create, id } }));
+      const create = { ...permissionsIn(args), ...limitsIn(args) };
+      await issueToken(context, args.name, (id) => ({ create: { ...create, id } }));
     },
   }),
 
   'token update <name>': command({
     about: 'give a token exactly these rights, or other limits; its secret stays',
-    uses: ASKS,
+    uses: CONNECTS,
     has: rights,
     // The expiry and limits are kept unless they are given. The permissions are kept if only limits are given.
     run: async (context, args) => {
       const limits = limitsIn(args);
       const { rate, rateBytes, maxKeys, maxBytes } = args;
-      const keepsRights = !hasRights(args) && (rate ?? rateBytes ?? maxKeys ?? maxBytes) !== undefined;
-      await changeRights(context, { update: { ...(!keepsRights && rightsIn(args)), ...limits } });
-      const said = keepsRights ? 'these limits now, and the rights that it had' : 'these rights now';
+      const keepsPermissions =
+        !hasPermissions(args) && (rate ?? rateBytes ?? maxKeys ?? maxBytes) !== undefined;
+      await changeAuth(context, { update: { ...(!keepsPermissions && permissionsIn(args)), ...limits } });
+      const said = keepsPermissions ? 'these limits now, and the rights that it had' : 'these rights now';
       await context.out.result({ name: args.name, updated: true }, `${args.name} has ${said}`);
     },
   }),
 
   'token list': command({
     about: 'list the tokens, without their secrets',
-    uses: ASKS,
+    uses: CONNECTS,
     run: async (context) => {
-      for (const token of objectsIn((await askRights(context, true)).tokens))
+      for (const token of objectsIn((await fetchAuthStatus(context, true)).tokens))
         await context.out.result(token, tokenText(token));
     },
   }),
 
   'token rotate <name>': command({
     about: 'give a token another secret, and print it once',
-    uses: ASKS,
+    uses: CONNECTS,
     has: { name },
-    run: (context, { name }) => tellToken(context, name, (id) => ({ rotate: { name, id } })),
+    run: (context, { name }) => issueToken(context, name, (id) => ({ rotate: { name, id } })),
   }),
 
   'token revoke <name>': command({
     about: 'end a token, at once and everywhere',
-    uses: ASKS,
+    uses: CONNECTS,
     has: { name },
     run: async (context, { name }) => {
-      await changeRights(context, { revoke: name });
+      await changeAuth(context, { revoke: name });
       await context.out.result({ name, revoked: true }, `revoked ${name}`);
     },
   }),
 };
 
 /** The permissions of the token, in the format of /v1/auth. */
-function rightsIn(args: Args<typeof rights>): JsonFields {
+function permissionsIn(args: Args<typeof rights>): JsonFields {
   const { write, writeOnly, range, role, admin } = args;
   const ranges: object[] = writeOnly.map((from) => ({
     access: 'write-only',
@@ -159,7 +163,8 @@ function rightsIn(args: Args<typeof rights>): JsonFields {
       );
     ranges.push({ access, from, to });
   }
-  if (!hasRights(args)) throw usage('a token needs --read, --write, --role or --admin, or it may do nothing');
+  if (!hasPermissions(args))
+    throw usage('a token needs --read, --write, --role or --admin, or it may do nothing');
   return {
     admin,
     read: args.read,
@@ -169,26 +174,26 @@ function rightsIn(args: Args<typeof rights>): JsonFields {
   };
 }
 
-function hasRights(args: Args<typeof rights>): boolean {
+function hasPermissions(args: Args<typeof rights>): boolean {
   return args.admin || [args.read, args.write, args.writeOnly, args.range, args.role].flat().length > 0;
 }
 
 /** The name and limits of the token, in the format of /v1/auth. */
 function limitsIn({ name, ttl, rate, rateBytes, maxKeys, maxBytes }: Args<typeof rights>): JsonFields {
-  if (ttl !== undefined && spanOf(ttl) === 0)
+  if (ttl !== undefined && parseSpanMs(ttl) === 0)
     throw usage(`--ttl: '${ttl}' is no time; 90d, 12h, 30m and 60s are`);
-  return { name, ends: ttl && Date.now() + spanOf(ttl), rate, rateBytes, maxKeys, maxBytes };
+  return { name, ends: ttl && Date.now() + parseSpanMs(ttl), rate, rateBytes, maxKeys, maxBytes };
 }
 
 /** Generates a token and prints it only after the cluster has stored it. */
-async function tellToken(context: Context, name: string, body: (id: string) => unknown): Promise<void> {
+async function issueToken(context: Context, name: string, body: (id: string) => unknown): Promise<void> {
   const token = newToken();
   try {
-    await changeRights(context, body(tokenIdOf(token)));
+    await changeAuth(context, body(tokenIdOf(token)));
   } catch (error) {
     // The change may have been applied although its response was lost. In that case this is the only copy of the
     // secret.
-    const asked = await askRights(context, false, token).catch(() => null);
+    const asked = await fetchAuthStatus(context, false, token).catch(() => null);
     if (asked?.['name'] !== name) throw error;
   }
   await context.out.result({ name, token }, token);
@@ -215,7 +220,7 @@ function tokenText(token: JsonFields): string {
 /** Formats the token's usage against its limits. Empty if it has neither keys nor limits. */
 function limitsText(token: JsonFields): string {
   const { rate, rateBytes, maxKeys, maxBytes } = token as Readonly<Record<string, number | undefined>>;
-  const { keys = 0, bytes = 0 } = (token['used'] ?? {}) as Partial<Used>;
+  const { keys = 0, bytes = 0 } = (token['used'] ?? {}) as Partial<TokenStorageUsage>;
   const parts = [
     (keys > 0 || maxKeys) && `keys ${keys}${maxKeys ? ` of ${maxKeys}` : ''}`,
     (keys > 0 || maxBytes) && `size ${sizeText(bytes)}${maxBytes ? ` of ${sizeText(maxBytes)}` : ''}`,

@@ -3,11 +3,11 @@
  * them afterwards.
  */
 import type { KvdClient } from '@kvd/client';
-import { NotBegun } from '@kvd/trials';
+import { TrialSetupError } from '@kvd/trials';
 import { Bench, benchFields, benchText, type Target } from '@kvd/trials/bench';
 import type { Context } from '../context.js';
 import { describeError, EXIT, type ExitCode, unavailable } from '../errors.js';
-import { askReplicas, textOf } from '../replicas.js';
+import { fetchReplicaReports, textOf } from '../replicas.js';
 import { Stop } from '../stop.js';
 import { type BenchArgs, toSetting } from './bench-setting.js';
 
@@ -42,7 +42,7 @@ export async function bench(context: Context, args: BenchArgs): Promise<ExitCode
     }
     if (stop.by !== null) exitCode = stop.exitCode;
   } catch (error) {
-    throw error instanceof NotBegun ? unavailable(error.message) : error;
+    throw error instanceof TrialSetupError ? unavailable(error.message) : error;
   } finally {
     // From here on Ctrl-C ends kvctl at once.
     stop.end();
@@ -69,7 +69,7 @@ async function connectAll(context: Context, count: number): Promise<readonly Kvd
 }
 
 async function targetOf({ endpoints, timeoutMs, stragglersMs, tls }: Context): Promise<Target> {
-  const reports = await askReplicas(endpoints, timeoutMs, stragglersMs, tls);
+  const reports = await fetchReplicaReports(endpoints, timeoutMs, stragglersMs, tls);
   const reachable = reports.filter((report) => report.reachable);
   return {
     replicas: reports.length,

@@ -8,11 +8,11 @@ import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { connect as connectTls } from 'node:tls';
-import { endText, factsOf, ownerText } from '../cert/facts.js';
+import { endText, certificateInfoOf, ownerText } from '../cert/certificate-info.js';
 import { CA, CertificateFiles } from '../cert/files.js';
 import { parseClient, parseHost } from '../cert/names.js';
 import { flag, numberOr, text } from '../cli/option-kinds.js';
-import { command, type Kind, type Rows } from '../cli/table.js';
+import { command, type OptionKind, type CommandRows } from '../cli/table.js';
 import type { Context } from '../context.js';
 import { CliError, EXIT, refused, unavailable, usage } from '../errors.js';
 import { splitAddress } from '../http.js';
@@ -37,7 +37,7 @@ const days = numberOr(
 const names = <T>(
   describe: string,
   parse: (option: string, name: string) => T,
-): Kind<readonly T[] | undefined> => ({
+): OptionKind<readonly T[] | undefined> => ({
   isList: true,
   yargs: (option) => ({
     requiresArg: true,
@@ -49,7 +49,7 @@ const names = <T>(
   }),
 });
 
-export const CERT: Rows = {
+export const CERT: CommandRows = {
   'cert create': command({
     about: 'make certificates of a CA, which is made at the first time',
     uses: [],
@@ -80,8 +80,8 @@ export const CERT: Rows = {
       const authority = await (isNew ? files.createAuthority(life.nowMs) : files.openAuthority());
       if (authority.endMs <= life.nowMs)
         throw refused(`the CA in ${dir} has ended; kvctl cert renew --dir ${dir} renews it`);
-      const tell = teller(out, files, life.nowMs);
-      await tell(CA, isNew);
+      const print = certificatePrinter(out, files, life.nowMs);
+      await print(CA, isNew);
       for (const [index, name] of owners.entries()) {
         const isMissing = !present.includes(name);
         if (isMissing) {
@@ -94,7 +94,7 @@ export const CERT: Rows = {
             : authority.issueForClient(name, key, life));
           await files.createCertificate(name, certificate, overwrite);
         }
-        await tell(name, isMissing);
+        await print(name, isMissing);
       }
       if (there !== '') out.advise(`left as they are: ${there}`);
       out.advise('Each replica needs ca.pem and its own two files, each client at least ca.pem.');
@@ -118,9 +118,9 @@ export const CERT: Rows = {
       const isRenewed = isDue && old.isSelfSigned;
       const authority = isRenewed ? await old.renewed(nowMs) : old;
       if (authority.endMs <= nowMs) throw refused(`the CA in ${dir} has ended, and its own CA must renew it`);
-      const tell = teller(out, files, nowMs);
+      const print = certificatePrinter(out, files, nowMs);
       if (isRenewed) await files.replaceCertificate(CA, authority.certificate);
-      await tell(CA, isRenewed);
+      await print(CA, isRenewed);
       for (const name of owners) {
         const certificate = files.readCertificate(name);
         if (certificate === null || !old.hasIssued(certificate)) {
@@ -133,12 +133,12 @@ export const CERT: Rows = {
           name,
           await authority.issueAgain(certificate, publicKey, { nowMs, days }),
         );
-        await tell(name, true);
+        await print(name, true);
       }
       out.advise('Replace the files where they are used. The keys are the same, and kvd needs no restart.');
       if (isRenewed)
         out.advise(
-          `The CA is renewed, too: give all replicas and clients the new ca.pem. The end of the old one: ${endText(factsOf(old.certificate, nowMs), nowMs)}.`,
+          `The CA is renewed, too: give all replicas and clients the new ca.pem. The end of the old one: ${endText(certificateInfoOf(old.certificate, nowMs), nowMs)}.`,
         );
       else if (isDue) out.advise('The CA will end, and its own CA must renew it.');
     },
@@ -156,7 +156,7 @@ export const CERT: Rows = {
       const nowMs = Date.now();
       let areValid = true;
       for (const [index, each] of shown.entries()) {
-        const facts = factsOf(each, nowMs);
+        const facts = certificateInfoOf(each, nowMs);
         areValid &&= facts.valid;
         const isNamed = address && namesHost(each, hostOf(address));
         const lines = [
@@ -186,11 +186,11 @@ function checkFileNames(owners: readonly string[]): void {
 }
 
 /** Returns a function that prints the certificate of a name. `written` is true if this command wrote its file. */
-function teller(out: Output, files: CertificateFiles, nowMs: number) {
+function certificatePrinter(out: Output, files: CertificateFiles, nowMs: number) {
   return async (name: string, written: boolean): Promise<void> => {
     const certificate = files.readCertificate(name);
     if (certificate === null) return;
-    const facts = factsOf(certificate, nowMs);
+    const facts = certificateInfoOf(certificate, nowMs);
     const file = files.certificateFile(name);
     await out.result(
       { file, written, ...facts },

@@ -1,8 +1,8 @@
 /** `kvctl chaos`: shows and changes the fault injection settings of running replicas. */
-import { ASKS } from '../cli/define/globals.js';
+import { CONNECTS } from '../cli/define/globals.js';
 import { flag, fraction, HOUR_MS, maybe, number } from '../cli/option-kinds.js';
 import { REPLICA_ID_MAX } from '../cli/peers.js';
-import { command, type Kind, type Rows } from '../cli/table.js';
+import { command, type OptionKind, type CommandRows } from '../cli/table.js';
 import { type Context, defined } from '../context.js';
 import { CliError, EXIT, unavailable, usage } from '../errors.js';
 import { httpCall, type Method, parseObject } from '../http.js';
@@ -10,18 +10,18 @@ import type { ReplicaReport } from '../replicas.js';
 
 export const ROLES = ['acceptor', 'learner', 'proposer'] as const;
 
-const replica = (describe: string): Kind<number | undefined> => number(describe, 1, REPLICA_ID_MAX);
+const replica = (describe: string): OptionKind<number | undefined> => number(describe, 1, REPLICA_ID_MAX);
 
-export const CHAOS: Rows = {
+export const CHAOS: CommandRows = {
   'chaos show': command({
     about: 'show the settings',
-    uses: ASKS,
+    uses: CONNECTS,
     isDefault: true,
     has: { replica: replica('show those of this replica [all replicas]') },
     run: async (context, { replica: id }) => {
       const reports = id === undefined ? await context.replicas() : [await replicaOf(context, id)];
       for (const report of reports) {
-        if (report.reachable) await tell(context, report, 'GET');
+        if (report.reachable) await printSettings(context, report, 'GET');
         else context.out.note(`kvctl: replica ${report.id || report.address}: ${report.error}`);
       }
       return reports.some((report) => report.reachable) ? EXIT.done : EXIT.unavailable;
@@ -30,7 +30,7 @@ export const CHAOS: Rows = {
 
   'chaos set': command({
     about: 'change settings of a replica',
-    uses: ASKS,
+    uses: CONNECTS,
     has: {
       replica: replica('change this replica (required)'),
       'fail-rate': fraction('fail with this probability at each try, 0 to 1'),
@@ -53,13 +53,13 @@ export const CHAOS: Rows = {
         roles: roles && [...new Set(roles)],
       });
       if (Object.keys(change).length === 0) throw usage('chaos set needs a setting, or --off');
-      await tell(context, await replicaOf(context, id), 'PUT', change);
+      await printSettings(context, await replicaOf(context, id), 'PUT', change);
     },
   }),
 
   'chaos campaign': command({
     about: 'make a replica compete for leadership now',
-    uses: ASKS,
+    uses: CONNECTS,
     has: { replica: replica('choose the replica (required)') },
     run: async (context, { replica: id }) => {
       if (id === undefined) throw usage('chaos campaign needs --replica N');
@@ -104,7 +104,12 @@ async function call(
 }
 
 /** Reads or changes the settings of a replica, and prints them. */
-async function tell(context: Context, report: ReplicaReport, method: Method, change?: object): Promise<void> {
+async function printSettings(
+  context: Context,
+  report: ReplicaReport,
+  method: Method,
+  change?: object,
+): Promise<void> {
   const settings = parseObject(await call(context, report, method, '/v1/chaos', change));
   const { failRate, intervalMs, downMs, roles } = settings;
   const words = `fail-rate ${String(failRate)}, interval ${String(intervalMs)} ms, down ${String(downMs)} ms, roles ${String(roles)}`;

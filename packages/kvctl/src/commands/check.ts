@@ -36,7 +36,7 @@ export interface CheckArgs {
  */
 export async function check(context: Context, args: CheckArgs): Promise<ExitCode> {
   const startMs = performance.now();
-  const { history, report } = await judge(args);
+  const { history, report } = await checkFile(args);
   if (args.report !== undefined)
     await writeReport(args.report, htmlReport(history, report, { title: args.file }));
   const ms = Math.round(performance.now() - startMs);
@@ -44,7 +44,7 @@ export async function check(context: Context, args: CheckArgs): Promise<ExitCode
   return { ok: EXIT.done, violated: EXIT.negative, undecided: EXIT.unknown }[report.verdict];
 }
 
-async function judge({
+async function checkFile({
   file,
   format,
   timeLimit,

@@ -1,8 +1,8 @@
 /** `kvctl cluster`: manages a local cluster, whose processes outlive the command. */
 import { flag, number, oneOf, readOr, wholeNumber } from '../cli/option-kinds.js';
 import { REPLICA_ID_MAX } from '../cli/peers.js';
-import { type AnyRow, command, type Kind, type Rows } from '../cli/table.js';
-import { findReplica, inflict, type WhichReplica } from '../cluster/faults.js';
+import { type AnyCommandRow, command, type OptionKind, type CommandRows } from '../cli/table.js';
+import { findReplica, applyFaultAction, type WhichReplica } from '../cluster/faults.js';
 import { etcdPortOf } from '../cluster/layout.js';
 import type { LocalCluster, ReplicaProcess } from '../cluster/local-cluster.js';
 import { openExisting, openForStart } from '../cluster/open.js';
@@ -19,7 +19,7 @@ const READY_MS = 60_000;
 
 const SLOW_MS_MAX = 60_000;
 
-const dir: Kind<string> = {
+const dir: OptionKind<string> = {
   yargs: () => ({
     type: 'string',
     default: dataDir,
@@ -42,7 +42,11 @@ const STATE_BEFORE: Readonly<Record<string, ReplicaProcess['state']>> = {
 const STATE_AFTER: typeof STATE_BEFORE = { pause: 'paused', resume: 'running' };
 
 /** Builds the table row of a command that applies `action` to one replica. */
-const onReplica = (action: string, about: string, more?: Readonly<Record<string, Kind<unknown>>>): AnyRow =>
+const onReplica = (
+  action: string,
+  about: string,
+  more?: Readonly<Record<string, OptionKind<unknown>>>,
+): AnyCommandRow =>
   command({
     about,
     uses: [],
@@ -50,17 +54,17 @@ const onReplica = (action: string, about: string, more?: Readonly<Record<string,
     run: async (context, args) => {
       const cluster = openExisting(args.dir);
       const id = await findReplica(cluster, args.replica, STATE_BEFORE[action]);
-      await inflict(cluster, id, action, args);
+      await applyFaultAction(cluster, id, action, args);
       if (action === 'wipe')
         context.out.note(
           `replica ${id} has lost its disk; start it with: ${clusterCommand(`restart ${id}`, args.dir)}`,
         );
       // A signal may not have arrived yet.
-      await tell(context, { ...cluster.processOf(id), ...defined({ state: STATE_AFTER[action] }) });
+      await printProcess(context, { ...cluster.processOf(id), ...defined({ state: STATE_AFTER[action] }) });
     },
   });
 
-export const CLUSTER: Rows = {
+export const CLUSTER: CommandRows = {
   'cluster up': command({
     about: 'start the replicas that are down',
     uses: ['timeout'],
@@ -70,7 +74,7 @@ export const CLUSTER: Rows = {
       port: number('give replica 1 this port; the others follow [15000]', 1, 65_535),
       secure: {
         yargs: () => ({ type: 'boolean', describe: 'use TLS and tokens, whose files are beside the data' }),
-      } as Kind<boolean | undefined>,
+      } as OptionKind<boolean | undefined>,
       etcd: {
         yargs: () => ({
           describe: 'serve the etcd API, on this port for replica 1; the others follow [2379]',
@@ -88,12 +92,12 @@ export const CLUSTER: Rows = {
             `replica ${paused} is paused: let it go on with: ${clusterCommand(`resume ${paused}`, dir)}`,
           );
         context.out.note(`the cluster in ${cluster.dir} is up already`);
-        for (const each of cluster.processes()) await tell(context, each);
+        for (const each of cluster.processes()) await printProcess(context, each);
         return;
       }
       await start(context, cluster, stopped);
       await cluster.secure();
-      for (const id of stopped) await tell(context, cluster.processOf(id));
+      for (const id of stopped) await printProcess(context, cluster.processOf(id));
       if (cluster.secrets !== null)
         context.out.advise(`TLS and tokens are on; kvctl gets in with ${cluster.secrets.kvctlFlags}`);
     },
@@ -107,7 +111,7 @@ export const CLUSTER: Rows = {
       const cluster = openExisting(dir);
       for (const id of await cluster.stopAll())
         context.out.note(`kvctl: replica ${id} did not stop when asked and was killed`);
-      for (const each of cluster.processes()) await tell(context, each);
+      for (const each of cluster.processes()) await printProcess(context, each);
     },
   }),
 
@@ -122,7 +126,12 @@ export const CLUSTER: Rows = {
       const reports = await cluster.reports(context.args.timeout);
       for (const each of processes) {
         const report = reports.find(({ id }) => id === each.id);
-        await tell(context, each, (report && textOf(report, 'role')) || null, report?.status.ready === true);
+        await printProcess(
+          context,
+          each,
+          (report && textOf(report, 'role')) || null,
+          report?.status.ready === true,
+        );
       }
       return processes.every(({ state }) => state === 'running') ? EXIT.done : EXIT.negative;
     },
@@ -139,7 +148,7 @@ export const CLUSTER: Rows = {
       const id = await findReplica(cluster, args.replica);
       await cluster.stop(id);
       await start(context, cluster, [id]);
-      await tell(context, cluster.processOf(id));
+      await printProcess(context, cluster.processOf(id));
     },
   }),
 
@@ -163,7 +172,7 @@ export const CLUSTER: Rows = {
         ? ''
         : ` -e ${addresses[0]}`;
       context.out.note(`replica ${id} runs; make it a member with: kvctl member add ${id}${endpoints}`);
-      await tell(context, cluster.processOf(id));
+      await printProcess(context, cluster.processOf(id));
     },
   }),
   'cluster wipe <replica>': onReplica('wipe', 'kill a replica and remove its data'),
@@ -193,7 +202,7 @@ async function start({ args }: Context, cluster: LocalCluster, ids: readonly num
   await Promise.all(ids.map((id) => cluster.waitReady(id, wait)));
 }
 
-function tell(
+function printProcess(
   { out }: Context,
   { id, address, pid, state }: ReplicaProcess,
   role?: string | null,

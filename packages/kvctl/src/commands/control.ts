@@ -15,7 +15,7 @@ import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { isDeepStrictEqual } from 'node:util';
-import { inflict, setFaults } from '../cluster/faults.js';
+import { applyFaultAction, setFaults } from '../cluster/faults.js';
 import type { LocalCluster } from '../cluster/local-cluster.js';
 import { openExisting } from '../cluster/open.js';
 import type { Context } from '../context.js';
@@ -29,42 +29,44 @@ export async function clusterControl({ out }: Context, dir: string): Promise<voi
   /** The latest action on each replica. Actions on the same replica are serialized. */
   const last = new Map<number, Promise<void>>();
 
-  async function answer(asked: JsonFields): Promise<JsonFields | void> {
+  async function handleRequest(request: JsonFields): Promise<JsonFields | void> {
     // The layout may have changed since the previous request.
     const cluster = openExisting(dir);
-    const authorization = typeof asked.authorization === 'string' ? asked.authorization : '';
-    if (asked.do === undefined) return shown(cluster);
-    if (asked.do === 'mend') return mendLinks(cluster, authorization);
-    if (asked.do === 'cut')
-      return cutLinks(cluster, asked.sides as Sides, Number(asked.seconds), authorization);
-    const id = cluster.check(Number(asked.replica));
+    const authorization = typeof request.authorization === 'string' ? request.authorization : '';
+    if (request.do === undefined) return describeCluster(cluster);
+    if (request.do === 'mend') return healLinks(cluster, authorization);
+    if (request.do === 'cut')
+      return cutLinks(cluster, request.sides as Sides, Number(request.seconds), authorization);
+    const id = cluster.check(Number(request.replica));
     const act = (): Promise<void> =>
-      asked.do === 'restart' ? restart(cluster, id) : inflict(cluster, id, asked.do, asked, authorization);
+      request.do === 'restart'
+        ? restart(cluster, id)
+        : applyFaultAction(cluster, id, request.do, request, authorization);
     const work = (last.get(id) ?? Promise.resolve()).then(act, act);
     last.set(id, work);
     return work;
   }
 
   const lines = createInterface(process.stdin);
-  let isHeard = true;
+  let isClientConnected = true;
   let answered: Promise<unknown> = Promise.resolve();
   lines.on('line', (line) => {
-    const { id, ...asked } = parseObject(line);
-    const work = answer(asked)
+    const { id, ...request } = parseObject(line);
+    const work = handleRequest(request)
       .catch((error: unknown) => ({
         [exitCodeOf(error) === EXIT.unavailable ? 'failed' : 'refused']: describeError(error).message,
       }))
       .then(async (fields) => {
-        if (isHeard) await out.write(`${JSON.stringify({ id, ...fields })}\n`);
+        if (isClientConnected) await out.write(`${JSON.stringify({ id, ...fields })}\n`);
       });
     answered = answered.then(() => work);
   });
   await once(lines, 'close');
-  isHeard = false;
+  isClientConnected = false;
   await answered;
 }
 
-function shown(cluster: LocalCluster): JsonFields {
+function describeCluster(cluster: LocalCluster): JsonFields {
   const drills = DRILLS.map(({ name, about, whyNot }) => ({
     name,
     title: about,
@@ -129,7 +131,7 @@ async function cutLinks(
 }
 
 /** Heals all links early. */
-async function mendLinks(cluster: LocalCluster, authorization: string): Promise<void> {
+async function healLinks(cluster: LocalCluster, authorization: string): Promise<void> {
   await Promise.all(
     cluster.idsOf('running', 'cut-off').map((id) => setFaults(cluster, id, { mend: true }, authorization)),
   );

@@ -2,7 +2,7 @@
  * `kvctl drill`: injects faults into a cluster of real processes under load, and checks the history that the clients
  * observed.
  */
-import { NotBegun, SEED_MAX } from '@kvd/trials';
+import { TrialSetupError, SEED_MAX } from '@kvd/trials';
 import {
   type Drill,
   type DrillResult,
@@ -57,7 +57,7 @@ export async function drillRun(context: Context, args: DrillArgs): Promise<ExitC
   await checkReport(args.report);
   const dir = mkdtempSync(path.join(tmpdir(), 'kvd-drill-'));
   const results: DrillResult[] = [];
-  const stopListening = tidyUpAtTheEnd(dir, results);
+  const stopListening = cleanUpOnExit(dir, results);
   const colour = process.stdout.isTTY && process.stdout.hasColors();
   try {
     const templates = new Templates(dir);
@@ -69,7 +69,7 @@ export async function drillRun(context: Context, args: DrillArgs): Promise<ExitC
     }
   } finally {
     stopListening();
-    removeWhatIsNotKept(dir, results);
+    removeScratchData(dir, results);
   }
   if (drills.length > 1 && context.out.format === 'text')
     await context.out.write(`${summaryText(results)}\n`);
@@ -140,14 +140,16 @@ async function runOne(
       members: { MembersClient, progressOf },
     });
   } catch (error) {
-    throw error instanceof NotBegun ? new CliError(EXIT.negative, 'KVCTL_DRILL', error.message) : error;
+    throw error instanceof TrialSetupError
+      ? new CliError(EXIT.negative, 'KVCTL_DRILL', error.message)
+      : error;
   } finally {
     watcher.clear();
   }
 }
 
 /** Removes all data except that of failed drills. */
-function removeWhatIsNotKept(dir: string, results: readonly DrillResult[]): void {
+function removeScratchData(dir: string, results: readonly DrillResult[]): void {
   const kept = results.flatMap((result) =>
     result.verdict === 'failed' && result.scratch !== null ? [path.basename(result.scratch)] : [],
   );
@@ -162,12 +164,12 @@ function removeWhatIsNotKept(dir: string, results: readonly DrillResult[]): void
  * replicas exit with this process, and only the data of failed drills is kept. Until the returned function is called,
  * the exit code is "unknown".
  */
-function tidyUpAtTheEnd(dir: string, results: readonly DrillResult[]): () => void {
+function cleanUpOnExit(dir: string, results: readonly DrillResult[]): () => void {
   const onSignal = (signal: NodeJS.Signals): void => process.exit(exitCodeOfSignal(signal));
   // Runs last. The handlers that stop replicas and unmount disks are registered ahead of it.
   const onExit = (): void => {
     try {
-      removeWhatIsNotKept(dir, results);
+      removeScratchData(dir, results);
     } catch (error) {
       process.stderr.write(`kvctl: ${dir} could not be removed: ${describeError(error).message}\n`);
     }

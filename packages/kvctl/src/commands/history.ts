@@ -6,16 +6,16 @@
 import { type HistoryOptions, type HistoryRevision, type KvdClient, KvdError } from '@kvd/client';
 import { historySentence } from '@kvd/health';
 import { DEFAULT_KEEP_MS, DEFAULT_KEEP_REVISIONS, type JsonFields, parseOperationId } from '@kvd/protocol';
-import { ASKS, ASKS_KEYS, READS_KEYS } from '../cli/define/globals.js';
+import { CONNECTS, CONNECTS_KEYS, READS_KEYS } from '../cli/define/globals.js';
 import { at, flag, HOUR_MS, HOURS_MAX, maybe, number, text } from '../cli/option-kinds.js';
-import { command, type Rows } from '../cli/table.js';
+import { command, type CommandRows } from '../cli/table.js';
 import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
-import { type Change, type SlotLine, storyOf } from '../explain/slot-story.js';
+import { type Change, type SlotLine, timelineText } from '../explain/slot-timeline.js';
 import { objectsIn } from '../http.js';
 import { percent } from '../io/bytes.js';
 import { entryFields, eventFields, eventText, noteFields, noteText, outcomeFields } from '../io/entries.js';
-import { anyStatus, askCluster } from '../replicas.js';
+import { anyStatus, requestCluster } from '../replicas.js';
 import { RESTORE } from './restore.js';
 
 /** `log --last` holds this many revisions in memory. */
@@ -33,7 +33,7 @@ const OUTCOMES = {
 
 const KEEP_DEFAULT = { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAULT_KEEP_MS };
 
-export const HISTORY: Rows = {
+export const HISTORY: CommandRows = {
   'log [key]': command({
     about: 'show what was done to keys, and by whom',
     uses: READS_KEYS,
@@ -53,11 +53,11 @@ export const HISTORY: Rows = {
       await context.withClient(async (client) => {
         // Start after the last revision before that time.
         if (since !== undefined) fromRevision = (await client.revisionAt(since - 1)).revision + 1;
-        const asked = { ...range, ...defined({ fromRevision, limit, signal: context.stop }) };
+        const query = { ...range, ...defined({ fromRevision, limit, signal: context.stop }) };
         let isEmpty = true;
         for await (const done of last === undefined
-          ? client.history(asked)
-          : await lastOf(client, asked, last)) {
+          ? client.history(query)
+          : await lastOf(client, query, last)) {
           const { revision, events } = done;
           isEmpty = false;
           const lines = events.map((event) => `\n  ${eventText(event, context.encoding)}`).join('');
@@ -66,7 +66,7 @@ export const HISTORY: Rows = {
             `${revision}\t${noteText(done)}${lines}`,
           );
         }
-        if (isEmpty) await tellHowFar(context);
+        if (isEmpty) await noteHistoryHorizon(context);
       });
     },
   }),
@@ -78,13 +78,13 @@ export const HISTORY: Rows = {
     more: 'Exits with 1 when there is no such key, or its history is gone.',
     run: async (context, { key, all }) => {
       const bytes = context.key(key);
-      return context.withClient((client) => (all ? blameAll : blamePresent)(context, client, bytes));
+      return context.withClient((client) => (all ? blameAll : blameCurrent)(context, client, bytes));
     },
   }),
 
   'explain [key]': command({
     about: 'tell how a change went through the replicas',
-    uses: ASKS_KEYS,
+    uses: CONNECTS_KEYS,
     has: {
       key: maybe('explain the last change of this key'),
       slot: number('explain this slot of the log'),
@@ -93,31 +93,31 @@ export const HISTORY: Rows = {
     },
     run: async (context, { slot, revision, operation, ...args }) => {
       const key = args.key === undefined ? undefined : context.key(args.key);
-      const [asked, another] = Object.entries(
+      const [query, another] = Object.entries(
         defined({ key: key && percent(key), slot, revision, operation }),
       );
-      if (asked === undefined || another !== undefined)
+      if (query === undefined || another !== undefined)
         throw usage('explain takes one of KEY, --slot N, --revision N and --operation ID');
       checkOperation(operation);
-      const line = await askCluster(
+      const line = await requestCluster(
         context,
         (body) => JSON.parse(body) as SlotLine,
         'GET',
-        `/v1/slots?${asked.join('=')}`,
+        `/v1/slots?${query.join('=')}`,
       );
       // Of the commands in the slot, pick the requested operation, or the last one that changed the key.
       const about = line.commands.findLast((change) =>
         key ? changesKey(change, key) : operation !== undefined && change.operation === operation,
       );
-      await context.out.result(line, storyOf(line, about ?? null));
+      await context.out.result(line, timelineText(line, about ?? null));
     },
   }),
 
   'outcome [operation]': command({
     about: 'find out whether an operation was done',
-    uses: ASKS_KEYS,
+    uses: CONNECTS_KEYS,
     form: ({ idempotencyKey }) =>
-      idempotencyKey === undefined ? ['OPERATION', ASKS] : ['--idempotency-key', ASKS_KEYS],
+      idempotencyKey === undefined ? ['OPERATION', CONNECTS] : ['--idempotency-key', CONNECTS_KEYS],
     has: {
       operation: maybe('the id that the error named'),
       'idempotency-key': maybe('ask about the HTTP request with this Idempotency-Key'),
@@ -128,9 +128,9 @@ export const HISTORY: Rows = {
         throw usage('outcome needs an OPERATION, or --idempotency-key K');
       checkOperation(operation);
       return context.withClient(async (client) => {
-        const became = await client.outcome(operation ?? { idempotencyKey: idempotencyKey ?? '' });
-        const [exitCode, meaning] = OUTCOMES[became.status];
-        await context.out.result(outcomeFields(became), `${became.status}: ${meaning}`);
+        const outcome = await client.outcome(operation ?? { idempotencyKey: idempotencyKey ?? '' });
+        const [exitCode, meaning] = OUTCOMES[outcome.status];
+        await context.out.result(outcomeFields(outcome), `${outcome.status}: ${meaning}`);
         return exitCode;
       });
     },
@@ -139,7 +139,7 @@ export const HISTORY: Rows = {
 
   'compact [revision]': command({
     about: 'delete old history, or set what is kept',
-    uses: ASKS,
+    uses: CONNECTS,
     has: {
       revision: number('delete the history up to this revision'),
       'keep-revisions': number('always keep this many revisions; 0: no such bound', 0),
@@ -226,7 +226,7 @@ async function lastOf(client: KvdClient, options: HistoryOptions, count: number)
 const isCompacted = (error: unknown): boolean => error instanceof KvdError && error.code === 'KVD_COMPACTED';
 
 /** Shows who set the current value of the key. */
-async function blamePresent(context: Context, client: KvdClient, key: Uint8Array): Promise<ExitCode> {
+async function blameCurrent(context: Context, client: KvdClient, key: Uint8Array): Promise<ExitCode> {
   const entry = await client.get(key);
   if (entry === undefined)
     return context.out.negative(
@@ -235,14 +235,14 @@ async function blamePresent(context: Context, client: KvdClient, key: Uint8Array
     );
   try {
     for await (const done of client.history({ key, fromRevision: entry.modRevision, limit: 1 })) {
-      await tellBlame(context, done, entryFields(entry), entry.value);
+      await printBlame(context, done, entryFields(entry), entry.value);
       return EXIT.done;
     }
   } catch (error) {
     if (!isCompacted(error)) throw error;
   }
   context.out.note(`kvctl: revision ${entry.modRevision} is compacted, so nobody knows who did it`);
-  await tellHowFar(context);
+  await noteHistoryHorizon(context);
   return EXIT.negative;
 }
 
@@ -252,22 +252,22 @@ async function blameAll(context: Context, client: KvdClient, key: Uint8Array): P
   for await (const done of client.history({ key })) {
     for (const event of done.events) {
       isKnown = true;
-      await tellBlame(context, done, eventFields(event), event.value);
+      await printBlame(context, done, eventFields(event), event.value);
     }
   }
   if (isKnown) return EXIT.done;
   context.out.note(`kvctl: the history has nothing about ${context.shown(key)}`);
-  await tellHowFar(context);
+  await noteHistoryHorizon(context);
   return EXIT.negative;
 }
 
 /** Called when nothing was found. If compaction may be the cause, reports how far back the history goes. */
-async function tellHowFar(context: Context): Promise<void> {
+async function noteHistoryHorizon(context: Context): Promise<void> {
   const sentence = historySentence(await anyStatus(context));
   if (/\d/.test(sentence)) context.out.note(`kvctl: ${sentence}`);
 }
 
-function tellBlame(
+function printBlame(
   context: Context,
   done: HistoryRevision,
   fields: JsonFields,

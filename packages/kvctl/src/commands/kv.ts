@@ -4,14 +4,14 @@ import { JsonObject, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import { CHANGES_KEYS, READS_KEYS } from '../cli/define/globals.js';
 import { at, flag, lease, many, maybe, number, read, text, ttlOf } from '../cli/option-kinds.js';
-import { command, type Rows } from '../cli/table.js';
+import { command, type CommandRows } from '../cli/table.js';
 import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseObject } from '../http.js';
 import { type Encoding, escaped, parseBytes, percent } from '../io/bytes.js';
 import { entryFields, txnFields, txnText } from '../io/entries.js';
 import { readAll, readText } from '../io/input.js';
-import { askCluster } from '../replicas.js';
+import { requestCluster } from '../replicas.js';
 import { parseTxnText } from '../script/txn-text.js';
 import { revisionOf } from './restore.js';
 
@@ -25,7 +25,7 @@ const TXN_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
 /** Hits per response. This keeps a response within 1 MiB even for long keys full of control characters. */
 const PAGE_HITS = 32;
 
-export const KEY_COMMANDS: Rows = {
+export const KEY_COMMANDS: CommandRows = {
   'put <key> <value>': command({
     about: 'store a value',
     uses: CHANGES_KEYS,
@@ -193,7 +193,7 @@ export const KEY_COMMANDS: Rows = {
       let from: Uint8Array | null = new Uint8Array(0);
       while (from !== null && found < limit && !context.stop?.aborted) {
         const target: string = `${asked}&limit=${Math.min(limit - found, PAGE_HITS)}&from=${percent(from)}`;
-        const lines = await askCluster(
+        const lines = await requestCluster(
           context,
           (body) => body.split('\n').filter(Boolean).map(parseObject),
           'GET',

@@ -6,7 +6,7 @@ import { bytesField, leaseField } from '@kvd/protocol';
 import { readFileSync, statSync } from 'node:fs';
 import { AUTO, CHANGES_KEYS, READS_KEYS } from '../cli/define/globals.js';
 import { flag, lease, maybe, number, oneOf } from '../cli/option-kinds.js';
-import { type Args, command, dashed, type Rows } from '../cli/table.js';
+import { type Args, command, dashed, type CommandRows } from '../cli/table.js';
 import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, reasonOf, usage } from '../errors.js';
 import { counted } from '../io/bytes.js';
@@ -20,7 +20,7 @@ const OF_FILE = ['format', 'under', 'lease', 'fromLine'] as const;
 const OF_FROM = ['fromUser', 'fromCa', 'fromCert', 'fromKey', 'prefix', 'delete'] as const;
 const LINES_MAX = 2 ** 31 - 1;
 
-const PATIENCE_MS = 60_000;
+const MIGRATION_TIMEOUT_MS = 60_000;
 
 const has = {
   file: maybe('the file; - reads stdin'),
@@ -41,7 +41,7 @@ const has = {
   'from-key': maybe('file with its key'),
 };
 
-export const LOAD: Rows = {
+export const LOAD: CommandRows = {
   'load [file]': command({
     about: 'store the entries of a file, or of an etcd',
     uses: CHANGES_KEYS,
@@ -50,11 +50,11 @@ export const LOAD: Rows = {
       const { file, from } = args;
       if ((file === undefined) === (from === undefined))
         throw usage('load takes a file (- is stdin), or the address of an etcd with --from');
-      const idle = (file === undefined ? OF_FILE : OF_FROM).find(
+      const unusedOption = (file === undefined ? OF_FILE : OF_FROM).find(
         (name) => args[name] !== undefined && args[name] !== (name === 'format' ? 'auto' : false),
       );
-      if (idle !== undefined)
-        throw usage(`--${dashed(idle)} goes with ${file === undefined ? 'a file' : '--from'}`);
+      if (unusedOption !== undefined)
+        throw usage(`--${dashed(unusedOption)} goes with ${file === undefined ? 'a file' : '--from'}`);
       return file === undefined ? loadFrom(context, args) : load(context, file, args);
     },
   }),
@@ -147,7 +147,7 @@ async function loadFrom(
   { from: url = '', fromUser: user = '', ...args }: Args<typeof has>,
 ): Promise<ExitCode> {
   const { out, note } = context;
-  const { EtcdGateway, EtcdMove } = await import('../load/move-etcd.js');
+  const { EtcdGateway, EtcdMigration: EtcdMove } = await import('../load/etcd-migration.js');
   const tls = {
     ca: readPem('ca', args.fromCa),
     cert: readPem('cert', args.fromCert),
@@ -158,7 +158,7 @@ async function loadFrom(
   const etcd = new EtcdGateway({ url, user, password, tls }, context.stop);
   const took = stopwatch();
   // A busy cluster may need more time, and moving many keys takes long anyway.
-  const asking = { ...note, timeoutMs: context.args.timeout ?? PATIENCE_MS };
+  const asking = { ...note, timeoutMs: context.args.timeout ?? MIGRATION_TIMEOUT_MS };
   const options = { prefix: context.bytes(args.prefix), deletes: args.delete, asking };
   const { revision, keys, moved, leases, deleted, tooLarge, different, extra } = await withProgress(
     'moving',

@@ -6,13 +6,13 @@
  */
 import { type Entry, type KvdClient, KvdError, type LeaseStatus } from '@kvd/client';
 import { bytesField, type JsonFields, leaseJson } from '@kvd/protocol';
-import { ASKS, CHANGES, CHANGES_KEYS, READS, READS_KEYS } from '../cli/define/globals.js';
+import { CONNECTS, CHANGES, CHANGES_KEYS, READS, READS_KEYS } from '../cli/define/globals.js';
 import { flag, leaseOf, maybe, program, read, readOr, text, ttlOf } from '../cli/option-kinds.js';
-import { command, type Rows } from '../cli/table.js';
+import { command, type CommandRows } from '../cli/table.js';
 import { type Context, defined } from '../context.js';
 import { describeError, EXIT, type ExitCode, usage } from '../errors.js';
 import { parseName, printable } from '../io/bytes.js';
-import { isPlaceInQueue } from '../load/entry.js';
+import { isLockQueueKey } from '../load/entry.js';
 import { runProgram } from '../program/program.js';
 import { anyAborted, type Stop } from '../stop.js';
 
@@ -25,10 +25,10 @@ const lockTtl = `free it this many seconds after this process died [${DEFAULT_LO
 const leaseId = readOr('the number that lease grant printed', undefined, leaseOf);
 const ENDED = 'Exits with 1 when the lease has ended.';
 
-export const LEASES: Rows = {
+export const LEASES: CommandRows = {
   'lease grant <seconds>': command({
     about: 'create a lease and print its number',
-    uses: ASKS,
+    uses: CONNECTS,
     has: { seconds: readOr('end the lease when nobody renews it for this long', undefined, ttlOf) },
     more: 'kvctl put --lease attaches keys, which are deleted when the lease ends.',
     run: (context, { seconds: ttlMs }) =>
@@ -55,7 +55,7 @@ export const LEASES: Rows = {
 
   'lease keep-alive <lease>': command({
     about: 'renew a lease for its full time',
-    uses: ASKS,
+    uses: CONNECTS,
     has: { lease: leaseId },
     more: ENDED,
     run: (context, { lease }) =>
@@ -75,7 +75,7 @@ export const LEASES: Rows = {
     run: (context, { lease }) =>
       context.withClient(async (client) => {
         const status = await client.lease.show(lease);
-        return status === undefined ? ended(context, lease) : tellLease(context, status, true);
+        return status === undefined ? ended(context, lease) : printLease(context, status, true);
       }),
   }),
 
@@ -84,7 +84,7 @@ export const LEASES: Rows = {
     uses: READS,
     run: (context) =>
       context.withClient(async (client) => {
-        for await (const status of client.lease.list()) await tellLease(context, status, false);
+        for await (const status of client.lease.list()) await printLease(context, status, false);
       }),
   }),
 
@@ -100,10 +100,14 @@ export const LEASES: Rows = {
     more: 'Without a program (kvctl lock NAME -- CMD …) it holds the lock until stdin closes.',
     run: async (context, { ttl: ttlMs, try: tryOnce, ...args }) => {
       const name = parseName(args.name, context.encoding);
-      return holding(context, { kind: 'lock', name, ttlMs, words: args.program }, async (client, options) => {
-        const held = await client.lock.acquire(name, { ...options, tryOnce, value: context.principal });
-        return [held, () => held.release(context.note)];
-      });
+      return runWhileHolding(
+        context,
+        { kind: 'lock', name, ttlMs, words: args.program },
+        async (client, options) => {
+          const held = await client.lock.acquire(name, { ...options, tryOnce, value: context.principal });
+          return [held, () => held.release(context.note)];
+        },
+      );
     },
   }),
 
@@ -125,14 +129,14 @@ export const LEASES: Rows = {
       const name = parseName(args.name, context.encoding);
       if (args.value === undefined) {
         if (words.length > 0) throw usage('elect needs a VALUE to stand for election with');
-        return tellLeaders(context, name, observe);
+        return printLeaders(context, name, observe);
       }
       if (observe) throw usage('--observe goes with no VALUE');
       const value = context.bytes(args.value);
       const wish = { name, ttlMs: ttl ?? ttlOf(DEFAULT_LOCK_TTL), words, fields: bytesField('value', value) };
-      return holding(context, { kind: 'election', ...wish }, async (client, options) => {
-        const office = await client.election(name).campaign(value, options);
-        return [office, () => office.resign(context.note)];
+      return runWhileHolding(context, { kind: 'election', ...wish }, async (client, options) => {
+        const leadership = await client.election(name).campaign(value, options);
+        return [leadership, () => leadership.resign(context.note)];
       });
     },
   }),
@@ -142,7 +146,7 @@ function ended({ out }: Context, id: number): ExitCode {
   return out.negative('KVD_LEASE_NOT_FOUND', `lease ${id} has expired, was revoked or never was`);
 }
 
-function tellLease(
+function printLease(
   { out }: Context,
   { id, ttlMs, remainingMs, keys }: LeaseStatus,
   withKeys: boolean,
@@ -155,7 +159,7 @@ function tellLease(
 }
 
 /** A lock or leadership to acquire. */
-interface Wish {
+interface HoldRequest {
   readonly kind: 'lock' | 'election';
   readonly name: string;
   readonly ttlMs: number;
@@ -165,7 +169,7 @@ interface Wish {
   readonly fields?: JsonFields;
 }
 
-interface Held {
+interface HeldLock {
   /** The fencing token. Writes under this lock must check that the createRevision of `key` still equals it. */
   readonly token: number;
   readonly key: string;
@@ -173,20 +177,20 @@ interface Held {
   readonly signal: AbortSignal;
 }
 
-function holding(
+function runWhileHolding(
   context: Context,
-  { kind, name, ttlMs, words, fields }: Wish,
+  { kind, name, ttlMs, words, fields }: HoldRequest,
   acquire: (
     client: KvdClient,
     options: { readonly ttlMs: number },
-  ) => Promise<[held: Held, giveBack: () => Promise<void>]>,
+  ) => Promise<[held: HeldLock, giveBack: () => Promise<void>]>,
 ): Promise<ExitCode> {
   const { out, note, isShell } = context;
   if (words.length === 0 && isShell) throw usage('in the shell this needs -- and a program to run');
   return context.untilStopped(async (client, stop) => {
     // Without --timeout, wait indefinitely.
     const options = { ttlMs, ...note, ...defined({ timeoutMs: context.args.timeout }), signal: stop.signal };
-    const [{ token, key, signal }, giveBack] = await unlessTaken(
+    const [{ token, key, signal }, release] = await unlessTaken(
       client,
       `kvd/${kind}/${name}/`,
       acquire(client, options),
@@ -221,7 +225,7 @@ function holding(
     } finally {
       // If the release fails, the lease expires on its own, so waiters are delayed by at most the TTL.
       if (!signal.aborted)
-        await giveBack().catch((error: unknown) =>
+        await release().catch((error: unknown) =>
           out.note(
             `kvctl: ${kind} ${name} was not given back and ends with its lease: ${describeError(error).message}`,
           ),
@@ -239,7 +243,7 @@ async function unlessTaken<T>(client: KvdClient, queue: string, acquired: Promis
     return await acquired;
   } catch (error) {
     if (!(error instanceof KvdError && error.code === 'KVD_TIMEOUT')) throw error;
-    const owner = await ownerIn(client, queue).catch(() => undefined);
+    const owner = await lockOwnerOf(client, queue).catch(() => undefined);
     if (owner === undefined) throw error;
     const who = owner.length === 0 ? '' : `: ${printable(owner)} has it`;
     throw new KvdError('KVD_CONDITION_FALSE', `${error.message}${who}`, 'not-done');
@@ -247,11 +251,11 @@ async function unlessTaken<T>(client: KvdClient, queue: string, acquired: Promis
 }
 
 /** Returns the value of the first entry in the lock's wait queue, or undefined if the queue is empty. */
-async function ownerIn(client: KvdClient, queue: string): Promise<Uint8Array | undefined> {
+async function lockOwnerOf(client: KvdClient, queue: string): Promise<Uint8Array | undefined> {
   let first: Entry | undefined;
   for await (const entry of client.scan({ prefix: queue, timeoutMs: OWNER_MS })) {
     const isEarlier = first === undefined || entry.createRevision < first.createRevision;
-    if (isEarlier && isPlaceInQueue(entry.keyBytes)) first = entry;
+    if (isEarlier && isLockQueueKey(entry.keyBytes)) first = entry;
   }
   return first?.value;
 }
@@ -271,19 +275,25 @@ async function untilClosed(lost: AbortSignal, stop: Stop): Promise<void> {
   stdin.unref?.();
 }
 
-function tellLeaders(context: Context, name: string, observe: boolean): Promise<ExitCode | void> {
-  const tell = ({ value, token }: { readonly value: Uint8Array; readonly token: number }): Promise<void> =>
+function printLeaders(context: Context, name: string, observe: boolean): Promise<ExitCode | void> {
+  const printLeader = ({
+    value,
+    token,
+  }: {
+    readonly value: Uint8Array;
+    readonly token: number;
+  }): Promise<void> =>
     context.out.result({ election: name, ...bytesField('value', value), token }, printable(value));
   if (observe)
     return context.untilStopped(async (client, stop) => {
       for await (const leader of client.election(name).observe({ signal: stop.signal }))
-        if (leader !== undefined) await tell(leader);
+        if (leader !== undefined) await printLeader(leader);
       return stop.exitCode;
     });
   return context.withClient(async (client) => {
     const leader = await client.election(name).leader();
     return leader === undefined
       ? context.out.negative('KVD_NOT_FOUND', `nobody is elected in ${name}`)
-      : tell(leader);
+      : printLeader(leader);
   });
 }

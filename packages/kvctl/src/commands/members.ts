@@ -6,7 +6,7 @@ import { EXIT, type ExitCode } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
 import { progressOf } from '../members/members-goal.js';
 import { MembersProgress } from '../members/members-progress.js';
-import { canBe, doneText, membersText, planText, toleranceText } from '../members/members-text.js';
+import { isFeasible, doneText, membersText, planText, toleranceText } from '../members/members-text.js';
 import { moveLeader } from '../members/move-leader.js';
 import { refuseSeveralClusters } from '../replicas.js';
 import { Stop } from '../stop.js';
@@ -41,7 +41,9 @@ export async function memberPlan(
   const report = await (await clientOf(context)).request({ change, plan: true, force });
   const { slot, leader, tolerance, message } = report;
   const isRefused = report.steps.some((step) => step.refused !== '');
-  const steps = report.steps.map((step) => (canBe(step) ? step : { ...step, during: null, after: null }));
+  const steps = report.steps.map((step) =>
+    isFeasible(step) ? step : { ...step, during: null, after: null },
+  );
   const text = change === null ? membersText(report) : planText(report);
   await context.out.result({ slot, leader, tolerance, steps, refused: isRefused, message }, text);
   return isRefused ? EXIT.negative : EXIT.done;
@@ -108,7 +110,7 @@ async function memberMoveLeader(
   return EXIT.negative;
 }
 
-interface Waiting {
+interface PendingChange {
   readonly change: MemberChange;
   readonly asked: MembersReport;
   readonly waitMs: number;
@@ -119,7 +121,7 @@ interface Waiting {
 async function waitUntilDone(
   context: Context,
   client: MembersClient,
-  { change, asked, waitMs, stop }: Waiting,
+  { change, asked, waitMs, stop }: PendingChange,
 ): Promise<MembersReport | null> {
   const deadlineMs = performance.now() + waitMs;
   const shown = new MembersProgress(context.out);

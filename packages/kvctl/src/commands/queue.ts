@@ -28,7 +28,7 @@ interface JobArgs extends QueueArgs {
 }
 
 /** Times are in ms. */
-interface TermArgs {
+interface JobOptionArgs {
   readonly data: string;
   readonly attempts: number | undefined;
   readonly backoff: number | undefined;
@@ -53,10 +53,10 @@ const onQueue =
 
 export async function queueAdd(
   context: Context,
-  args: QueueArgs & TermArgs & { readonly id: string | undefined; readonly delay: number | undefined },
+  args: QueueArgs & JobOptionArgs & { readonly id: string | undefined; readonly delay: number | undefined },
 ): Promise<ExitCode> {
   const data = await dataOf(context, args);
-  const options = { id: args.id, delayMs: args.delay, ...termsOf(args), ...context.note };
+  const options = { id: args.id, delayMs: args.delay, ...jobOptionsOf(args), ...context.note };
   return context.withClient(async (client) => {
     const job = await client.queue(args.name).add(data, options);
     if (job.added) await context.out.result({ ...job }, job.id);
@@ -65,12 +65,12 @@ export async function queueAdd(
   });
 }
 
-function termsOf({ attempts, backoff, priority, attemptTimeout, keep }: TermArgs): ScheduleOptions {
+function jobOptionsOf({ attempts, backoff, priority, attemptTimeout, keep }: JobOptionArgs): ScheduleOptions {
   return { attempts, backoffMs: backoff, priority, attemptTimeoutMs: attemptTimeout, keepMs: keep };
 }
 
 /** Data that is not JSON counts as text. It is read before connecting, as in put(). */
-async function dataOf({ encoding }: Context, { data }: TermArgs): Promise<JsonText | string> {
+async function dataOf({ encoding }: Context, { data }: JobOptionArgs): Promise<JsonText | string> {
   const bytes = data === '-' ? await readValue(encoding) : parseBytes(data, encoding);
   if (!isUtf8(bytes)) throw usage('the data of a job is text');
   const text = Buffer.from(bytes).toString();
@@ -242,13 +242,13 @@ export const queueLimit = onQueue(
 
 export async function queueSchedule(
   context: Context,
-  args: JobArgs & TermArgs & { readonly cron: string; readonly timeZone: string | undefined },
+  args: JobArgs & JobOptionArgs & { readonly cron: string; readonly timeZone: string | undefined },
 ): Promise<ExitCode> {
   const { id, cron, timeZone } = args;
   const data = await dataOf(context, args);
   const when = /^[\d.]+s$/.test(cron) ? { everyMs: Math.round(Number.parseFloat(cron) * 1_000) } : { cron };
   return onQueue(async (queue) => {
-    await queue.schedule(id, { ...when, timeZone } as Timetable, data, termsOf(args));
+    await queue.schedule(id, { ...when, timeZone } as Timetable, data, jobOptionsOf(args));
     await printSchedules(queue, context, id);
   })(context, args);
 }

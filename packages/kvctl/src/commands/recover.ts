@@ -10,7 +10,7 @@ import { parseSkip, skippedJson } from '../backup/skipped-commands.js';
 import { type Store, withStore } from '../backup/with-store.js';
 import { flag, many, maybe, several } from '../cli/option-kinds.js';
 import { NEW_CLUSTER } from '../cli/peers.js';
-import { type Args, command, type Rows } from '../cli/table.js';
+import { type Args, command, type CommandRows } from '../cli/table.js';
 import type { Context } from '../context.js';
 import { EXIT, refused } from '../errors.js';
 import { parseBytes, printable } from '../io/bytes.js';
@@ -27,7 +27,7 @@ const survivors = {
 /** Imported lazily: it renders tables, which other commands need not load. */
 const planTexts = () => import('../backup/recovery-plan.js');
 
-export const RECOVERY: Rows = {
+export const RECOVERY: CommandRows = {
   'recover plan <directories..>': command({
     about: 'show what is left and what may be lost',
     uses: [],
@@ -102,8 +102,8 @@ function withRecovery<T>(
   const requests = skip.map(parseSkip);
   requireReplicaPlatform();
   return withStore(async (store) => {
-    const place = makeScratch(scratch ?? tmpdir());
-    const remove = (): void => rmSync(place, { recursive: true, force: true });
+    const scratchDir = makeScratch(scratch ?? tmpdir());
+    const remove = (): void => rmSync(scratchDir, { recursive: true, force: true });
     const end = (signal: NodeJS.Signals): void => {
       remove();
       process.kill(process.pid, signal);
@@ -111,7 +111,7 @@ function withRecovery<T>(
     process.once('SIGINT', end).once('SIGTERM', end);
     try {
       const recovery = await store.openRecovery(directories, {
-        scratch: place,
+        scratch: scratchDir,
         skip: requests,
         onWait: (reason) => {
           if (reason !== null) out.note(`waits for the disk: ${reason}`);

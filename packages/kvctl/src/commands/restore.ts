@@ -13,14 +13,14 @@ import type { KvState } from '@kvd/store';
 import { withStore } from '../backup/with-store.js';
 import { CHANGES_KEYS } from '../cli/define/globals.js';
 import { at, flag, maybe, number, scratch } from '../cli/option-kinds.js';
-import { command, type Rows } from '../cli/table.js';
+import { command, type CommandRows } from '../cli/table.js';
 import { type Context, defined } from '../context.js';
 import { refused, usage } from '../errors.js';
-import { momentText, timeOf } from '../io/entries.js';
+import { pointInTimeText, timeOf } from '../io/entries.js';
 import { openInput } from '../io/input.js';
 import { textOf } from '../replicas.js';
 
-export const RESTORE: Rows = {
+export const RESTORE: CommandRows = {
   'restore-keys [prefix]': command({
     about: 'put keys back as they were',
     uses: CHANGES_KEYS,
@@ -51,7 +51,7 @@ export const RESTORE: Rows = {
       );
       try {
         if (source !== null && args.at !== undefined)
-          out.note(`as of ${momentText(source.revision, source.changedMs, args.at)}`);
+          out.note(`as of ${pointInTimeText(source.revision, source.changedMs, args.at)}`);
         await context.withClient(async (client) => {
           const revision = source?.revision ?? (await revisionOf(context, client, args)) ?? 0;
           const isForeign = source !== null && source.clusterId !== (await clusterIdOf(context));
@@ -104,12 +104,12 @@ function changeText(context: Context, { key, past, lostLease }: KeyToRestore): s
 }
 
 /** All keys k with from <= k < to. An empty `to` means no upper bound. */
-type KeysWanted = ReturnType<typeof rangeOfKey>;
+type KeyRangeToRestore = ReturnType<typeof rangeOfKey>;
 
-type SourceArgs = PastArgs & Readonly<Record<'archive' | 'backup' | 'scratch', string | undefined>>;
+type SourceArgs = PointInTimeArgs & Readonly<Record<'archive' | 'backup' | 'scratch', string | undefined>>;
 
 /** The keys of a backup or an archive. */
-interface Source {
+interface KeyRestoreSource {
   readonly clusterId: string;
   readonly revision: number;
   /** When the revision was created, if that was looked up. */
@@ -127,12 +127,13 @@ const PAGE_TIMEOUT_MS = 60_000;
  */
 async function openSource(
   { archive, backup, at: atMs, revision, scratch }: SourceArgs,
-  keys: KeysWanted,
-): Promise<Source | null> {
-  const hasMoment = (revision ?? atMs) !== undefined;
+  keys: KeyRangeToRestore,
+): Promise<KeyRestoreSource | null> {
+  const hasPointInTime = (revision ?? atMs) !== undefined;
   if (archive !== undefined && backup !== undefined) throw usage('--archive and --backup exclude each other');
   if (backup !== undefined) {
-    if (hasMoment) throw usage('a backup has one moment only: --revision and --at do not go with --backup');
+    if (hasPointInTime)
+      throw usage('a backup has one moment only: --revision and --at do not go with --backup');
     if (backup === '-') throw usage('--backup needs a file, because it is read twice');
     return withStore(async ({ checkBackup, entriesOfBackup }) => {
       const { clusterId, head } = (await checkBackup(await openInput(backup))).header;
@@ -140,7 +141,7 @@ async function openSource(
       return { clusterId, revision: head.revision, entries, close: () => entries.return() };
     });
   }
-  if (!hasMoment) {
+  if (!hasPointInTime) {
     const needs =
       archive === undefined
         ? 'restore-keys needs --revision N or --at TIME'
@@ -161,7 +162,10 @@ async function openSource(
   });
 }
 
-async function* entriesOf(state: KvState, { from, to }: KeysWanted): AsyncGenerator<Entry, void, void> {
+async function* entriesOf(
+  state: KvState,
+  { from, to }: KeyRangeToRestore,
+): AsyncGenerator<Entry, void, void> {
   const all = { limit: 0, keysOnly: false, countOnly: false, revision: 0, reverse: false } as const;
   const request = { type: 'scan', timeoutMs: PAGE_TIMEOUT_MS, consistency: 'stale', to, ...all } as const;
   for (let next: Uint8Array | null = from; next !== null; ) {
@@ -177,7 +181,7 @@ async function* entriesOf(state: KvState, { from, to }: KeysWanted): AsyncGenera
 }
 
 /** Commands that read past state take either a revision or a time. */
-interface PastArgs {
+interface PointInTimeArgs {
   readonly revision?: number | undefined;
   readonly at?: number | undefined;
 }
@@ -189,11 +193,11 @@ interface PastArgs {
 export async function revisionOf(
   { out }: Context,
   client: KvdClient,
-  { revision, at: atMs }: PastArgs,
+  { revision, at: atMs }: PointInTimeArgs,
 ): Promise<number | undefined> {
   if (atMs === undefined) return revision;
   const found = await client.revisionAt(atMs);
   if (found.revision === 0) throw refused(`nothing had been stored yet at ${timeOf(atMs)}`);
-  out.note(`as of ${momentText(found.revision, found.madeMs, atMs)}`);
+  out.note(`as of ${pointInTimeText(found.revision, found.madeMs, atMs)}`);
   return found.revision;
 }

@@ -3,7 +3,7 @@ import type { KvdClient } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
 import { CHANGES, READS_KEYS } from '../cli/define/globals.js';
 import { flag, numberOr, text } from '../cli/option-kinds.js';
-import { type Args, command, type Rows } from '../cli/table.js';
+import { type Args, command, type CommandRows } from '../cli/table.js';
 import type { Context } from '../context.js';
 import { CliError, describeError, EXIT, type ExitCode, exitCodeOf } from '../errors.js';
 import { type Encoding, plural } from '../io/bytes.js';
@@ -31,7 +31,7 @@ const has = {
   'keep-going': flag('go on after a failure'),
 };
 
-export const SCRIPTS: Rows = {
+export const SCRIPTS: CommandRows = {
   'run <file>': command({
     about: 'run a script of operations',
     uses: [...READS_KEYS, ...CHANGES],
@@ -87,7 +87,7 @@ async function runScript(
 
   async function step(executor: Executor, { line, operation }: ScriptLine, where: JsonFields): Promise<void> {
     const startMs = performance.now();
-    const tell = (json: JsonFields, result: string): Promise<void> =>
+    const printResult = (json: JsonFields, result: string): Promise<void> =>
       out.result(
         { line, ...where, ...json, ms: since(startMs) },
         `${line}: ${operationText(operation)}${result && ` -> ${result}`}`,
@@ -96,13 +96,13 @@ async function runScript(
     else operations++;
     try {
       const done = await executor.execute(operation, signal);
-      await tell(done.json, done.text);
+      await printResult(done.json, done.text);
       if (done.mismatch !== '') fail(out.negative('KVD_CONDITION_FALSE', `line ${line}: ${done.mismatch}`));
     } catch (error) {
       // Another worker failed and aborted this one. It reports its own failure.
       if (signal.aborted) return;
       const { code } = describeError(error);
-      await tell({ ...headOf(operation), error: code }, code);
+      await printResult({ ...headOf(operation), error: code }, code);
       out.error(error, `line ${line}: `);
       fail(exitCodeOf(error));
     }

@@ -8,7 +8,7 @@ import { bytesField } from '@kvd/protocol';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import { completeLine, NOT_HERE, OPERATION_NAMES } from '../cli/completion.js';
+import { completeLine, NOT_IN_SHELL, OPERATION_NAMES } from '../cli/completion.js';
 import { GLOBALS, VALUED } from '../cli/define/globals.js';
 import type { RunCommand } from '../cli/table.js';
 import { typedAmong } from '../cli/usage-errors.js';
@@ -147,9 +147,9 @@ class Shell {
         return false;
       }
       const bad = error instanceof OperationError || error instanceof WordsError;
-      const told = bad ? usage(`${error.message} (HELP lists the commands)`) : error;
-      this.note(exitCodeOf(told));
-      this.context.out.error(told);
+      const reported = bad ? usage(`${error.message} (HELP lists the commands)`) : error;
+      this.note(exitCodeOf(reported));
+      this.context.out.error(reported);
     }
     return false;
   }
@@ -171,7 +171,7 @@ class Shell {
   private async command(words: readonly string[], running: AbortController): Promise<ExitCode> {
     const [name = '', ...rest] = words;
     const command = name.toLowerCase();
-    if (NOT_HERE.includes(command)) throw usage(`kvctl shell has no command ${command}`);
+    if (NOT_IN_SHELL.includes(command)) throw usage(`kvctl shell has no command ${command}`);
     if (words.includes('-')) throw usage('the shell reads stdin itself: name a file');
     const onInterrupt = (): void => running.abort();
     const parts = { client: this.client, clientKey: this.context.clientKey, stop: running.signal };

@@ -6,15 +6,15 @@ import { KvdError } from '@kvd/client';
 import type { CheckedBackup } from '@kvd/store';
 import { randomBytes } from 'node:crypto';
 import { fetchBytes } from '../backup/fetch-bytes.js';
-import { type Store, tellRestored, withStore } from '../backup/with-store.js';
+import { type Store, printRestored, withStore } from '../backup/with-store.js';
 import { READS } from '../cli/define/globals.js';
 import { flag, text } from '../cli/option-kinds.js';
 import { NEW_CLUSTER } from '../cli/peers.js';
-import { command, type Rows } from '../cli/table.js';
+import { command, type CommandRows } from '../cli/table.js';
 import type { Context } from '../context.js';
 import { CliError, EXIT, unavailable } from '../errors.js';
 import { timeOf } from '../io/entries.js';
-import { NewFile } from '../io/files.js';
+import { AtomicFileWriter } from '../io/files.js';
 import { openInput } from '../io/input.js';
 import { stopwatch, withProgress } from '../io/progress.js';
 import { requireReplicaPlatform } from '../platform.js';
@@ -22,7 +22,7 @@ import { type Stop, stoppable } from '../stop.js';
 
 const backup = text('the backup; - reads it from stdin');
 
-export const SNAPSHOT: Rows = {
+export const SNAPSHOT: CommandRows = {
   'snapshot save <file>': command({
     about: 'back up the cluster while it runs',
     uses: READS,
@@ -34,7 +34,7 @@ export const SNAPSHOT: Rows = {
       withStore(async (store) => {
         const { out } = context;
         const took = stopwatch();
-        const sink = file === '-' ? null : await NewFile.open(file, overwrite);
+        const sink = file === '-' ? null : await AtomicFileWriter.open(file, overwrite);
         return stoppable(context.stop, async (stop) => {
           try {
             const saved = await saveFromAny(context, store, sink, stop);
@@ -93,7 +93,7 @@ export const SNAPSHOT: Rows = {
           }),
         );
         const [ms, time] = took();
-        await tellRestored(context, cluster, { backup: backupJson(read), ms }, [
+        await printRestored(context, cluster, { backup: backupJson(read), ms }, [
           `restored ${cluster.keys} keys, content hash ${cluster.contentHash} as in the backup, in ${time}`,
           `new cluster ${cluster.clusterId}, revision ${cluster.revision} (the backup's was ${read.header.head.revision})`,
         ]);
@@ -108,7 +108,7 @@ export const SNAPSHOT: Rows = {
 async function saveFromAny(
   context: Context,
   store: Store,
-  sink: NewFile | null,
+  sink: AtomicFileWriter | null,
   stop: Stop,
 ): Promise<CheckedBackup> {
   const { endpoints, consistency, timeoutMs, tls, out } = context;
@@ -128,8 +128,8 @@ async function saveFromAny(
       });
     } catch (error) {
       // Fail over only if this replica was at fault. Bytes already written to stdout cannot be retracted.
-      const isTheirs = error instanceof KvdError || error instanceof CliError;
-      if (stop.by !== null || !isTheirs || (isBegun && sink === null) || i + 1 === endpoints.length)
+      const isReplicaError = error instanceof KvdError || error instanceof CliError;
+      if (stop.by !== null || !isReplicaError || (isBegun && sink === null) || i + 1 === endpoints.length)
         throw error;
       await sink?.restart();
       out.note(`kvctl: ${error.message}; asking the next replica`);

@@ -1,7 +1,7 @@
 /** `kvctl status`: shows one line per replica, with its role and replication lag. */
 import { KvdError, type TlsDialler } from '@kvd/client';
 import { findings, historySentence, mebibytes } from '@kvd/health';
-import { askProcesses, type Processes, UNKNOWN_PROCESSES } from '../cluster/process-states.js';
+import { fetchProcessStates, type Processes, UNKNOWN_PROCESSES } from '../cluster/process-states.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';
 import { fittedTable, tableOf, widthOf } from '../io/fitted-table.js';
@@ -9,7 +9,7 @@ import { MembersClient } from '../members/members-client.js';
 import { lagText } from '../members/members-text.js';
 import { asTyped, clusterCommand } from '../paths.js';
 import {
-  askReplicas,
+  fetchReplicaReports,
   clustersIn,
   numberOf,
   type ReplicaReport,
@@ -19,7 +19,7 @@ import {
 import { unlessAborted } from '../stop.js';
 
 /** Fields that a replica reports only when they are relevant. */
-const SOMETIMES = [
+const OPTIONAL_FIELDS = [
   'applyFailure',
   'roomLeftBytes',
   'twins',
@@ -74,7 +74,7 @@ const NOTES_MS_MAX = 1_000;
  */
 export async function status(context: Context, signal = context.stop): Promise<ExitCode> {
   const { endpoints, timeoutMs, stragglersMs, tls } = context;
-  const reports = await unlessAborted(askReplicas(endpoints, timeoutMs, stragglersMs, tls), signal);
+  const reports = await unlessAborted(fetchReplicaReports(endpoints, timeoutMs, stragglersMs, tls), signal);
   const reachable = reports.filter((report) => report.reachable);
   if (
     reachable.length > 0 &&
@@ -108,8 +108,10 @@ async function showCluster(
 ): Promise<void> {
   const leader = reports.find(leads);
   const notes =
-    leader === undefined ? NO_NOTES : await unlessAborted(askNotes(leader.address, timeoutMs, tls), signal);
-  const processes = await unlessAborted(askProcesses(reports, timeoutMs, tls), signal);
+    leader === undefined
+      ? NO_NOTES
+      : await unlessAborted(fetchLeaderNotes(leader.address, timeoutMs, tls), signal);
+  const processes = await unlessAborted(fetchProcessStates(reports, timeoutMs, tls), signal);
   const past = historySentence(leader?.status ?? {});
   if (out.format === 'text')
     await out.write(
@@ -118,7 +120,7 @@ async function showCluster(
   else for (const report of reports) await out.result(statusLine(report, reports, notes));
 }
 
-async function askNotes(leader: string, timeoutMs: number, tls: TlsDialler | null): Promise<Notes> {
+async function fetchLeaderNotes(leader: string, timeoutMs: number, tls: TlsDialler | null): Promise<Notes> {
   try {
     const { members } = await new MembersClient([leader], Math.min(timeoutMs, NOTES_MS_MAX), tls).ask();
     return new Map(members.map(({ id, note, lag }) => [id, { note, lag }]));
@@ -137,7 +139,8 @@ export function statusLine(
   const line: Record<string, unknown> = { id, address, role: 'unreachable', reachable };
   for (const field of FIELDS) line[field] = report.status[field] ?? null;
   line.note = notes.get(id)?.note ?? '';
-  for (const field of SOMETIMES) if (report.status[field] !== undefined) line[field] = report.status[field];
+  for (const field of OPTIONAL_FIELDS)
+    if (report.status[field] !== undefined) line[field] = report.status[field];
   if (reachable) return { ...line, lag: lagOf(report, all) };
   return { ...line, role: 'unreachable', lag: notes.get(id)?.lag ?? null, error: report.error };
 }
@@ -276,14 +279,14 @@ function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNote
   if (ready === false) notes.push(why === '' ? 'not ready' : `not ready: ${why}`);
   else if (why !== '') notes.push(why);
   if (Array.isArray(down) && down.length > 0) notes.push(`down: ${down.join(', ')}`);
-  if (report.status.roomLeftBytes !== undefined) notes.push(roomText(report));
+  if (report.status.roomLeftBytes !== undefined) notes.push(freeSpaceText(report));
   // A few slots are always in flight. With more than that, the replica is catching up.
   if (lagOf(report, all) > BEHIND_SLOTS) notes.push('catching up');
   return notes.join('; ');
 }
 
 /** Formats the free disk space of a replica that has released its reserve. */
-function roomText(report: ReplicaReport): string {
+function freeSpaceText(report: ReplicaReport): string {
   const room = `${mebibytes(numberOf(report, 'roomLeftBytes'))} of room left`;
   return textOf(report, 'role') === 'stopped'
     ? `${room}: its disk is full`

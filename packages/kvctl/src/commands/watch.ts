@@ -2,9 +2,9 @@
 import { journalEntryJson, type JsonFields } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { ASKS, ASKS_KEYS, CHANGES, CHANGES_KEYS } from '../cli/define/globals.js';
+import { CONNECTS, CONNECTS_KEYS, CHANGES, CHANGES_KEYS } from '../cli/define/globals.js';
 import { flag, HOUR_MS, HOURS_MAX, maybe, number, program, text } from '../cli/option-kinds.js';
-import { command, type Rows } from '../cli/table.js';
+import { command, type CommandRows } from '../cli/table.js';
 import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, unavailable, usage } from '../errors.js';
 import { escaped, printable } from '../io/bytes.js';
@@ -18,10 +18,10 @@ const ENV_VALUE_BYTES_MAX = 64 * 1024;
 
 const journal = text('the name of the journal');
 
-export const WATCH: Rows = {
+export const WATCH: CommandRows = {
   'watch [key] [program]': command({
     about: 'print changes of keys as they happen',
-    uses: ASKS_KEYS,
+    uses: CONNECTS_KEYS,
     has: {
       key: maybe('watch this key [all keys]'),
       program,
@@ -54,7 +54,7 @@ export const WATCH: Rows = {
         const after = await Promise.race([events.started, late]).finally(() => begun.abort());
         if (after === null) throw unavailable(`no replica began the watch within ${context.timeoutMs} ms`);
         context.out.note(`kvctl: watching from revision ${after + 1} on`);
-        return tellEach(context, args, stop, events, (event) => ({
+        return emitEach(context, args, stop, events, (event) => ({
           json: eventFields(event),
           text: `${event.modRevision}\t${eventText(event, context.encoding)}`,
           place: `revision ${event.modRevision}`,
@@ -70,7 +70,7 @@ export const WATCH: Rows = {
   }),
 };
 
-export const JOURNAL: Rows = {
+export const JOURNAL: CommandRows = {
   'journal append <name> <value>': command({
     about: 'add an entry at the end, and print its number',
     uses: CHANGES_KEYS,
@@ -88,7 +88,7 @@ export const JOURNAL: Rows = {
 
   'journal read <name> [program]': command({
     about: 'print the entries in order',
-    uses: ASKS,
+    uses: CONNECTS,
     has: {
       name: journal,
       program,
@@ -101,7 +101,7 @@ export const JOURNAL: Rows = {
     run: (context, { name, from, follow, details, ...args }) =>
       context.untilStopped((client, stop) => {
         const entries = client.journal(name).read(defined({ from, follow, signal: stop.signal }));
-        return tellEach(context, args, stop, entries, (entry) => {
+        return emitEach(context, args, stop, entries, (entry) => {
           const { index, value, wallMs, principal } = entry;
           const when = details ? `\t${wallMs > 0 ? timeOf(wallMs) : ''}\t${escaped(principal)}` : '';
           return {
@@ -141,7 +141,7 @@ export const JOURNAL: Rows = {
 
   'journal list': command({
     about: 'list all journals with their last numbers',
-    uses: ASKS,
+    uses: CONNECTS,
     run: (context) =>
       context.withClient(async (client) => {
         for await (const { name, last, keepEntries, keepMs } of client.journals())
@@ -151,7 +151,7 @@ export const JOURNAL: Rows = {
 };
 
 /** How an event or an entry is printed, or given to a program. */
-interface Told {
+interface ItemOutput {
   readonly json: JsonFields;
   readonly text: string;
   /** The position in the stream, for the message if the program fails. */
@@ -160,7 +160,7 @@ interface Told {
   readonly env: () => Record<string, string>;
 }
 
-interface Each {
+interface EachItemOptions {
   /** If empty, items are printed instead. */
   readonly program: readonly string[];
   readonly limit: number | undefined;
@@ -168,31 +168,31 @@ interface Each {
 }
 
 /** Returns the exit code of the first program that failed, or that of the signal. */
-async function tellEach<T>(
+async function emitEach<T>(
   { out }: Context,
-  { program: words, limit, keepGoing }: Each,
+  { program: words, limit, keepGoing }: EachItemOptions,
   stop: Stop,
   items: AsyncIterable<T>,
-  describe: (item: T) => Told,
+  describe: (item: T) => ItemOutput,
 ): Promise<ExitCode> {
   let count = 0;
   let exitCode: ExitCode = EXIT.done;
   for await (const item of items) {
     // Items that arrived before the signal may still be buffered.
     if (stop.by !== null) break;
-    const told = describe(item);
-    if (words.length === 0) await out.result(told.json, told.text);
+    const output = describe(item);
+    if (words.length === 0) await out.result(output.json, output.text);
     else {
       const ended = await runProgram({
         words,
-        env: told.env(),
-        input: `${JSON.stringify(told.json)}\n`,
+        env: output.env(),
+        input: `${JSON.stringify(output.json)}\n`,
         stop,
         out,
       });
       exitCode ||= ended;
       if (ended !== 0) {
-        out.note(`kvctl: ${words[0]} ended with ${ended} at ${told.place}`);
+        out.note(`kvctl: ${words[0]} ended with ${ended} at ${output.place}`);
         if (!keepGoing) break;
       }
     }

@@ -55,11 +55,11 @@ export function printableAs(typedAs: Encoding, bytes: Uint8Array): string {
  * bidirectional controls, and invisible characters. The joiners U+200C and U+200D are allowed, because Persian and
  * emoji need them.
  */
-const OBEYED = /(?![\t\n]|\r\n)[\p{Cc}\p{Bidi_Control}\u200b\u2028\u2029\u2060-\u2064\ufeff]/gu;
+const TERMINAL_UNSAFE = /(?![\t\n]|\r\n)[\p{Cc}\p{Bidi_Control}\u200b\u2028\u2029\u2060-\u2064\ufeff]/gu;
 
 /** Escapes terminal control and invisible characters, as in `\x1b` or `\u202e`. */
 export function escaped(text: string): string {
-  return text.replace(OBEYED, (c) => {
+  return text.replace(TERMINAL_UNSAFE, (c) => {
     const hex = c.charCodeAt(0).toString(16);
     return hex.length > 2 ? `\\u${hex.padStart(4, '0')}` : `\\x${hex.padStart(2, '0')}`;
   });

@@ -65,15 +65,17 @@ export function timeOf(wallMs: number | null | undefined): string | null {
   return typeof wallMs === 'number' ? new Date(wallMs).toISOString() : null;
 }
 
-type Done = TxnResult['results'][number];
+type TxnStepResult = TxnResult['results'][number];
 
 export function txnFields({ revision, succeeded, results }: TxnResult): JsonFields {
-  return { revision, succeeded, results: results.map(doneFields) };
+  return { revision, succeeded, results: results.map(stepResultFields) };
 }
 
 export function txnText({ revision, succeeded, results }: TxnResult): string {
   const branch = succeeded ? 'then' : 'else';
-  return [`${branch}, revision ${revision}`, ...results.map((done) => `  ${doneText(done)}`)].join('\n');
+  return [`${branch}, revision ${revision}`, ...results.map((done) => `  ${stepResultText(done)}`)].join(
+    '\n',
+  );
 }
 
 export function outcomeFields(outcome: OperationOutcome): JsonFields {
@@ -85,12 +87,12 @@ export function outcomeFields(outcome: OperationOutcome): JsonFields {
   };
 }
 
-function doneFields(done: Done): JsonFields {
+function stepResultFields(done: TxnStepResult): JsonFields {
   if (done.type !== 'entry') return txnOperationJson(done);
   return { get: done.entry === undefined ? null : entryFields(done.entry) };
 }
 
-function doneText(done: Done): string {
+function stepResultText(done: TxnStepResult): string {
   if (done.type === 'deleted') return `deleted ${done.deleted}`;
   if (done.type === 'entry')
     return done.entry === undefined
@@ -104,7 +106,7 @@ function doneText(done: Done): string {
  * Describes a revision found by time, including when it was created, since the requested time may have been in a
  * different time zone.
  */
-export function momentText(revision: number, madeMs: number | null | undefined, atMs?: number): string {
+export function pointInTimeText(revision: number, madeMs: number | null | undefined, atMs?: number): string {
   const made = typeof madeMs === 'number' ? `, made ${timeOf(madeMs)}` : '';
   return `revision ${revision}${made}${atMs === undefined ? '' : `, the last one until ${timeOf(atMs)}`}`;
 }

@@ -24,7 +24,7 @@ function checkDirectory(found: string): void {
 }
 
 /** An atomically written file: it is written under a temporary name in the same directory, synced, and renamed. */
-export class NewFile {
+export class AtomicFileWriter {
   private length = 0;
   private isOpen = true;
 
@@ -36,13 +36,13 @@ export class NewFile {
   ) {}
 
   /** @throws CliError refused when the file exists and may not be replaced, usage when it cannot be written */
-  static async open(file: string, overwrite: boolean, mode = 0o600): Promise<NewFile> {
+  static async open(file: string, overwrite: boolean, mode = 0o600): Promise<AtomicFileWriter> {
     refuseExisting(file, overwrite);
     const partial = path.join(path.dirname(file), `.${path.basename(file)}.${process.pid}.partial`);
     try {
       // A killed process with the same pid may have left this file behind.
       await rm(partial, { force: true });
-      return new NewFile(file, overwrite, partial, await open(partial, 'wx', mode));
+      return new AtomicFileWriter(file, overwrite, partial, await open(partial, 'wx', mode));
     } catch (error) {
       throw usage(`cannot write ${file}: ${reasonOf(error)}`);
     }

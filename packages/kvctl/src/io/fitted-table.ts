@@ -3,7 +3,7 @@ import type { JsonFields } from '@kvd/protocol';
 import Table from 'cli-table3';
 
 /** Columns that a cell needs in addition to its text: a space on each side, and the border. */
-const AROUND = 3;
+const CELL_OVERHEAD = 3;
 /** The minimum readable width of the last column. */
 const LAST_MIN = 20;
 
@@ -31,12 +31,12 @@ export function fittedTable(
     Math.max(name.length, ...rows.map((row) => row[column]?.length ?? 0)),
   );
   const last = widths.length - 1;
-  const room = width - 1 - AROUND * widths.length;
+  const available = width - 1 - CELL_OVERHEAD * widths.length;
   const others = widths.slice(0, last).reduce((sum, each) => sum + each, 0);
-  const lastWidth = Math.min(widths[last] ?? 0, Math.max(LAST_MIN, room - others));
-  const addressWidth = Math.max(LAST_MIN, (widths[1] ?? 0) - Math.max(0, others + lastWidth - room));
-  const colWidths = widths.map((each, column) => (column === last ? lastWidth : each) + AROUND - 1);
-  colWidths[1] = Math.min(widths[1] ?? 0, addressWidth) + AROUND - 1;
+  const lastWidth = Math.min(widths[last] ?? 0, Math.max(LAST_MIN, available - others));
+  const addressWidth = Math.max(LAST_MIN, (widths[1] ?? 0) - Math.max(0, others + lastWidth - available));
+  const colWidths = widths.map((each, column) => (column === last ? lastWidth : each) + CELL_OVERHEAD - 1);
+  colWidths[1] = Math.min(widths[1] ?? 0, addressWidth) + CELL_OVERHEAD - 1;
   const table = new Table({
     head: [...head],
     colWidths,

@@ -74,24 +74,24 @@ export function inOneLine({ text }: JsonText): string {
 const STDERR_FD = 2;
 
 /**
- * Exits the process if its output cannot be written: silently on a broken pipe, otherwise with the exit code `untold`.
+ * Exits the process if its output cannot be written: silently on a broken pipe, otherwise with the exit code `failureCode`.
  * That code means "unknown outcome" unless the command is read-only, because a put whose result cannot be printed is
  * neither refused nor 'key absent'.
  */
-export function endOnBrokenPipe(untold: ExitCode = EXIT.unknown): void {
+export function endOnBrokenPipe(failureCode: ExitCode = EXIT.unknown): void {
   const streams = { stdout: process.stdout, stderr: process.stderr };
   for (const [name, stream] of Object.entries(streams)) {
     stream.on('error', (error: NodeJS.ErrnoException) => {
       // A command sets an exit code while it is unfinished.
       if (error.code === 'EPIPE') process.exit(process.exitCode ?? EXIT.done);
-      sayAtOnce(`kvctl: cannot write to ${name}: ${error.code ?? error.message}\n`);
-      process.exit(untold);
+      writeStderrSync(`kvctl: cannot write to ${name}: ${error.code ?? error.message}\n`);
+      process.exit(failureCode);
     });
   }
 }
 
 /** Writes synchronously, because the process is about to exit. */
-function sayAtOnce(text: string): void {
+function writeStderrSync(text: string): void {
   try {
     writeSync(STDERR_FD, text);
   } catch {

@@ -13,7 +13,7 @@ const SECTION = /^[ \t]*\[\[? *[^\s"{}[\]][^\n[\]]*\]\]?[ \t]*([;#].*)?$/m;
  * Heuristics for configuration files and the listings of other stores. If two formats yield the same entries, the first
  * is reported.
  */
-const LOOKS = new Map<LoadFormat, (text: string) => boolean>([
+const FORMAT_DETECTORS = new Map<LoadFormat, (text: string) => boolean>([
   ['toml', (text) => SECTION.test(text)],
   ['ini', (text) => SECTION.test(text) || /^;/m.test(text)],
   ['yaml', (text) => /^(---|%YAML|[^:=]+:(\s|$))/.test(firstContentLine(text))],
@@ -41,7 +41,7 @@ export async function readUnnamed(source: Source): Promise<LoadItem[]> {
   const { text } = source;
   if (isJson(text)) return parseAs('auto', source);
   if (await isTable(text)) return parseAs('csv', source);
-  let likely = [...LOOKS].filter(([, looks]) => looks(text)).map(([format]) => format);
+  let likely = [...FORMAT_DETECTORS].filter(([, looks]) => looks(text)).map(([format]) => format);
   if (isEnv(text)) {
     const items = await parseAs('env', source);
     if (!items.some(isBad)) return [...(await noteOnToml(items, source)), ...items];
@@ -57,7 +57,7 @@ export async function readUnnamed(source: Source): Promise<LoadItem[]> {
       .flatMap(({ items }) => items.filter(isBad))
       .sort((a, b) => b.line - a.line);
     // Invalid YAML often parses as INI, which would lose its nesting.
-    const advice = likely.includes('yaml') ? '' : await firstThatReads(LOOKS.keys(), source);
+    const advice = likely.includes('yaml') ? '' : await firstThatReads(FORMAT_DETECTORS.keys(), source);
     return [{ line, problem: problem + advice, isFatal: true }];
   }
   const other = others.find(({ items }) => !haveSameEntries(items, first.items));
@@ -77,7 +77,7 @@ export async function adviceForNamed(format: LoadFormat, source: Source): Promis
   // Invalid YAML often parses as INI or as a listing, and invalid JSON as YAML, yielding entries other than the
   // intended ones.
   if (format !== 'yaml' && !isJson(text))
-    for (const [candidate, looks] of LOOKS) if (looks(text)) candidates.push(candidate);
+    for (const [candidate, looks] of FORMAT_DETECTORS) if (looks(text)) candidates.push(candidate);
   return firstThatReads(
     candidates.filter((candidate) => candidate !== format),
     source,

@@ -116,11 +116,11 @@ export const KEYS_ONLY = 'no key has a value: run etcdctl without --keys-only';
  * True for a key in the wait queue of a lock or an election (packages/client/src/ownership.ts). Without its lease it
  * would block every other client forever. Old dumps have no "lease" field, so only the key identifies it.
  */
-export function isPlaceInQueue(key: Uint8Array): boolean {
-  return PLACE_IN_QUEUE.test(Buffer.from(key).toString('latin1'));
+export function isLockQueueKey(key: Uint8Array): boolean {
+  return LOCK_QUEUE_KEY.test(Buffer.from(key).toString('latin1'));
 }
 
-const PLACE_IN_QUEUE = /^kvd\/(lock|election)\/.+\/[0-9a-f]{16}$/s;
+const LOCK_QUEUE_KEY = /^kvd\/(lock|election)\/.+\/[0-9a-f]{16}$/s;
 
 const KEYS_SHOWN_MAX = 3;
 

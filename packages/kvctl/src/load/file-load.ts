@@ -5,7 +5,7 @@ import { defined } from '../context.js';
 import { refused } from '../errors.js';
 import { escaped, parseBytes, printable } from '../io/bytes.js';
 import { nameOf, openText } from '../io/input.js';
-import { type BadEntry, isBad, isPlaceInQueue, KeySample, type LoadEntry } from './entry.js';
+import { type BadEntry, isBad, isLockQueueKey, KeySample, type LoadEntry } from './entry.js';
 import { PutWindow } from './put-window.js';
 import { readEntries, type ReadOptions } from './read.js';
 
@@ -66,7 +66,7 @@ export class FileLoad {
     const name = parseBytes(under, encoding);
     const folder = name.length === 0 || name.at(-1) === SLASH[0] ? [name] : [name, SLASH];
     const validate = ({ key, value, isLeased }: LoadEntry): void => {
-      if (isPlaceInQueue(key) || (isLeased && lease === undefined)) return;
+      if (isLockQueueKey(key) || (isLeased && lease === undefined)) return;
       if (key.length === 0 && name.length === 0)
         throw new KvdError('KVD_BAD_REQUEST', 'the name is empty, but a key has at least one byte');
       checkKey(Buffer.concat([...folder, key]));
@@ -84,7 +84,7 @@ export class FileLoad {
         const { line } = item;
         if (isBad(item)) bad = { line, error: errorOf(item) };
         else if ('note' in item) this.note(line, item.note);
-        else if (isPlaceInQueue(item.key)) this.places.add(item.key);
+        else if (isLockQueueKey(item.key)) this.places.add(item.key);
         else if (item.isLeased && lease === undefined) this.leased.add(item.key);
         else {
           const key = Buffer.concat([...folder, item.key]);

@@ -14,7 +14,7 @@ const IN_FLIGHT_MAX = 1024;
 const IN_FLIGHT_BYTES_MAX = 16 * 1024 * 1024;
 const IN_FLIGHT_BYTES_MIN = 64 * 1024;
 /** Error codes of puts that timed out. */
-const LATE: ReadonlySet<string> = new Set(['KVD_OUTCOME_UNKNOWN', 'KVD_TIMEOUT']);
+const TIMEOUT_CODES: ReadonlySet<string> = new Set(['KVD_OUTCOME_UNKNOWN', 'KVD_TIMEOUT']);
 
 export class PutWindow {
   /** Puts that were acknowledged. */
@@ -75,8 +75,8 @@ export class PutWindow {
       await this.client.put(key, value, options);
       return true;
     } catch (error) {
-      const isLate = error instanceof KvdError && LATE.has(error.code);
-      if (!isLate || this.stored === stored) throw error;
+      const isTimeout = error instanceof KvdError && TIMEOUT_CODES.has(error.code);
+      if (!isTimeout || this.stored === stored) throw error;
       // The put could still be applied, after a later line with the same key. Querying its outcome rules that out.
       const { operationId } = error;
       const status = operationId === undefined ? 'never' : (await this.client.outcome(operationId)).status;

@@ -14,7 +14,7 @@ import {
 } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { unavailable } from '../errors.js';
-import { type HttpAnswer, HttpError, httpCall, notKvd } from '../http.js';
+import { type HttpCallResponse, HttpError, httpCall, notKvd } from '../http.js';
 
 /**
  * Each attempt gets a third of the total timeout, but at least a second, because a paused replica accepts the
@@ -31,11 +31,11 @@ const ATTEMPT_MS_LEAST = 300;
  * The replica must time out first, so that it can report why. Part of each attempt's time is therefore reserved for the
  * response to travel back.
  */
-const ANSWER_SHARE = 1 / 3;
-const ANSWER_MS_MAX = 500;
+const RESPONSE_FRACTION = 1 / 3;
+const RESPONSE_MS_MAX = 500;
 
 /** No replica responded. An error returned by a replica is more informative and takes precedence. */
-class Unanswered extends KvdError {}
+class NoResponseError extends KvdError {}
 
 export class MembersClient {
   private readonly addresses: string[];
@@ -86,11 +86,13 @@ export class MembersClient {
   private async attempt(query: MembersQuery | null, leftMs: number): Promise<MembersReport> {
     const address = this.addresses[this.at] ?? '';
     // A leadership transfer returns only after an election, or after several if the replicas have to retry it.
-    const isHandOver = query?.change?.type === 'move-leader' && !query.plan;
-    const patienceMs = isHandOver ? leftMs : Math.max(ATTEMPT_MS_MIN, this.timeoutMs / ATTEMPTS_IN_TIME);
-    const attemptMs = Math.ceil(Math.max(1, Math.min(leftMs, patienceMs)));
+    const isLeadershipTransfer = query?.change?.type === 'move-leader' && !query.plan;
+    const attemptTimeoutMs = isLeadershipTransfer
+      ? leftMs
+      : Math.max(ATTEMPT_MS_MIN, this.timeoutMs / ATTEMPTS_IN_TIME);
+    const attemptMs = Math.ceil(Math.max(1, Math.min(leftMs, attemptTimeoutMs)));
     const [method, body] = query === null ? (['GET'] as const) : (['POST', membersQueryJson(query)] as const);
-    const answerMs = Math.min(ANSWER_MS_MAX, attemptMs * ANSWER_SHARE);
+    const answerMs = Math.min(RESPONSE_MS_MAX, attemptMs * RESPONSE_FRACTION);
     const headers = { 'Kvd-Timeout-Ms': String(Math.max(1, Math.floor(attemptMs - answerMs))) };
     const answer = await httpCall(method, address, '/v1/members', attemptMs, body, {
       headers,
@@ -102,7 +104,7 @@ export class MembersClient {
     try {
       return parseMembersReport(answer.body);
     } catch {
-      throw new Unanswered('KVD_UNAVAILABLE', `${address}: ${notKvd(answer)}`);
+      throw new NoResponseError('KVD_UNAVAILABLE', `${address}: ${notKvd(answer)}`);
     }
   }
 
@@ -122,8 +124,8 @@ function mayRetry(query: MembersQuery | null, error: KvdError): boolean {
 function lostConnection(error: unknown, address: string, isChange: boolean): KvdError {
   const why = `${address}: ${error instanceof Error ? error.message : String(error)}`;
   const isRefused = error instanceof HttpError && error.isRefused;
-  if (isRefused || !isChange) return new Unanswered('KVD_UNAVAILABLE', why);
-  return new Unanswered('KVD_OUTCOME_UNKNOWN', `${why}; it is safe to run the same command again`);
+  if (isRefused || !isChange) return new NoResponseError('KVD_UNAVAILABLE', why);
+  return new NoResponseError('KVD_OUTCOME_UNKNOWN', `${why}; it is safe to run the same command again`);
 }
 
 /**
@@ -133,10 +135,10 @@ function lostConnection(error: unknown, address: string, isChange: boolean): Kvd
 function weightOf(error: unknown): number {
   if (!(error instanceof KvdError)) return 0;
   if (error.outcome === 'unknown') return 3;
-  return error instanceof Unanswered ? 1 : 2;
+  return error instanceof NoResponseError ? 1 : 2;
 }
 
-function errorOf(answer: HttpAnswer, address: string): KvdError {
+function errorOf(answer: HttpCallResponse, address: string): KvdError {
   try {
     const error = readErrorJson(JSON.parse(answer.body));
     if (error !== null) return new KvdError(error.code, error.message);
@@ -145,5 +147,5 @@ function errorOf(answer: HttpAnswer, address: string): KvdError {
   }
   // A proxy may have forwarded the request before it failed.
   if (answer.status >= 500) return new KvdError('KVD_INTERNAL', `${address}: HTTP ${answer.status}`);
-  return new Unanswered('KVD_UNAVAILABLE', `${address}: ${notKvd(answer)}`);
+  return new NoResponseError('KVD_UNAVAILABLE', `${address}: ${notKvd(answer)}`);
 }

@@ -12,7 +12,7 @@ export interface Progress {
 
 /** `leaderBefore` is the replica that was leader when the change was requested. */
 export function progressOf(change: MemberChange, report: MembersReport, leaderBefore: number): Progress {
-  const open = openStep(change, report, leaderBefore);
+  const open = pendingStep(change, report, leaderBefore);
   if (open !== null) return { isDone: false, detail: '', ...open };
   const configuration = `the configuration of slot ${report.slot}`;
   if (change.type === 'move-leader') return { isDone: true, stage: '', detail: '' };
@@ -21,20 +21,20 @@ export function progressOf(change: MemberChange, report: MembersReport, leaderBe
   return { isDone: true, stage: '', detail: '' };
 }
 
-interface OpenStep {
+interface PendingStep {
   readonly stage: string;
   readonly detail?: string;
 }
 
 /** Returns the step that the change is still waiting for, or null if the membership matches the request. */
-function openStep(change: MemberChange, report: MembersReport, leaderBefore: number): OpenStep | null {
+function pendingStep(change: MemberChange, report: MembersReport, leaderBefore: number): PendingStep | null {
   switch (change.type) {
     case 'add':
-      return openAdd(change, report);
+      return pendingAdd(change, report);
     case 'remove':
-      return leaving(change.replicaId, report);
+      return pendingRemoval(change.replicaId, report);
     case 'promote':
-      return becoming(change.replicaId, report);
+      return pendingPromotion(change.replicaId, report);
     case 'demote': {
       const member = memberOf(report, change.replicaId);
       const isLearner = member?.role === 'learner' && member.promoteTo === null;
@@ -42,7 +42,7 @@ function openStep(change: MemberChange, report: MembersReport, leaderBefore: num
     }
     case 'readmit': {
       const member = memberOf(report, change.replicaId);
-      if (member !== undefined && member.stranger === '') return becoming(change.replicaId, report);
+      if (member !== undefined && member.stranger === '') return pendingPromotion(change.replicaId, report);
       return { stage: `replica ${change.replicaId} is admitted again`, detail: member?.note ?? '' };
     }
     case 'accept-quorum':
@@ -56,22 +56,25 @@ function openStep(change: MemberChange, report: MembersReport, leaderBefore: num
   }
 }
 
-function openAdd(change: MemberChange & { readonly type: 'add' }, report: MembersReport): OpenStep | null {
+function pendingAdd(
+  change: MemberChange & { readonly type: 'add' },
+  report: MembersReport,
+): PendingStep | null {
   const { replicaId, promote, replaces } = change;
   if (memberOf(report, replicaId) === undefined) return { stage: `replica ${replicaId} becomes a member` };
   if (promote) {
-    const open = becoming(replicaId, report);
+    const open = pendingPromotion(replicaId, report);
     if (open !== null) return open;
   }
-  return replaces === 0 ? null : leaving(replaces, report);
+  return replaces === 0 ? null : pendingRemoval(replaces, report);
 }
 
-function leaving(id: number, report: MembersReport): OpenStep | null {
+function pendingRemoval(id: number, report: MembersReport): PendingStep | null {
   return memberOf(report, id) === undefined ? null : { stage: `replica ${id} leaves` };
 }
 
 /** Returns null if the replica is a voter and no role change is pending. */
-function becoming(id: number, report: MembersReport): OpenStep | null {
+function pendingPromotion(id: number, report: MembersReport): PendingStep | null {
   const member = memberOf(report, id);
   if (member === undefined) return { stage: `replica ${id} is no longer a member` };
   if (member.role !== 'learner' && member.promoteTo === null) return null;

@@ -15,11 +15,11 @@ export function membersText(report: MembersReport): string {
     const note = `waits to be added: kvctl member add ${id}`;
     table.push([String(id), address, witness ? 'waiting (witness)' : 'waiting', 'yes', lagText(lag), note]);
   }
-  return [table.toString(), ...standingText(report)].join('\n');
+  return [table.toString(), ...quorumSummaryText(report)].join('\n');
 }
 
 /** Describes the quorum and the fault tolerance of the cluster. */
-export function standingText({ tolerance, slot, inForce, done, readmit }: MembersReport): string[] {
+export function quorumSummaryText({ tolerance, slot, inForce, done, readmit }: MembersReport): string[] {
   const state = done
     ? ''
     : `; the configuration of slot ${slot} is ${inForce ? 'not done' : 'not in force'} yet`;
@@ -45,7 +45,7 @@ function atLeast0(count: number): number {
 }
 
 /** False for a step that is impossible even with --force. Its "after" figures are meaningless. */
-export function canBe({ refused, forceable }: PlanStep): boolean {
+export function isFeasible({ refused, forceable }: PlanStep): boolean {
   return refused === '' || forceable;
 }
 
@@ -62,8 +62,8 @@ function stepLines(step: PlanStep, number: number): string[] {
   const after = toleranceText(step.after);
   return [
     `${number}. ${step.what}`,
-    ...(during === after || !canBe(step) ? [] : [`${INDENT}meanwhile: ${during}`]),
-    ...(canBe(step) ? [`${INDENT}after: ${after} (${quorumText(step.after)})`] : []),
+    ...(during === after || !isFeasible(step) ? [] : [`${INDENT}meanwhile: ${during}`]),
+    ...(isFeasible(step) ? [`${INDENT}after: ${after} (${quorumText(step.after)})`] : []),
     ...step.warnings.map((warning) => `${INDENT}note: ${warning}`),
     ...(step.refused === '' ? [] : [`${INDENT}REFUSED: ${step.refused}${force}`]),
   ];

@@ -2,9 +2,9 @@
  * The cleanup script that program.ts runs if kvctl is killed. It terminates the process tree of the program that kvctl
  * was running.
  */
-import { Offspring } from './offspring.js';
+import { ProcessTree } from './process-tree.js';
 
 const [mark = '', pid = '0', graceMs = '0'] = process.argv.slice(2);
-const offspring = new Offspring(mark);
-offspring.began(Number(pid));
-await offspring.end(Number(graceMs));
+const processTree = new ProcessTree(mark);
+processTree.began(Number(pid));
+await processTree.end(Number(graceMs));

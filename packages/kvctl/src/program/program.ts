@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 import type { Output } from '../io/output.js';
 import { exitCodeOfSignal, type Stop, type StopSignal, until } from '../stop.js';
-import { isInForeground, Offspring } from './offspring.js';
+import { isInForeground, ProcessTree } from './process-tree.js';
 
 /** The exit codes of a shell when a program does not exist, and when it cannot be run. */
 const NOT_FOUND = 127;
@@ -50,41 +50,41 @@ export interface Permit {
  */
 export async function runProgram({ words, env, input, permit, stop, out }: ProgramOptions): Promise<number> {
   const [file = '', ...args] = words;
-  const offspring = new Offspring();
+  const processTree = new ProcessTree();
   const child = spawn(file, args, {
     stdio: [input === undefined ? 'inherit' : 'pipe', 'inherit', 'inherit'],
-    env: { ...process.env, ...env, ...offspring.env },
+    env: { ...process.env, ...env, ...processTree.env },
   });
   // The program may close its stdin early.
   child.stdin?.on('error', () => undefined).end(input);
   const { pid } = child;
-  if (pid === undefined) return whyNot(child, file, out);
+  if (pid === undefined) return reportSpawnError(child, file, out);
   // A program that changed its user cannot be signaled.
   child.on('error', () => undefined);
-  offspring.began(pid);
+  processTree.began(pid);
   // On Windows, Node.js terminates its child processes when it exits.
   const isGuarded = permit !== undefined && process.platform !== 'win32';
-  const dismissGuard = isGuarded ? guardOrphans(offspring.mark, pid, permit) : null;
-  let isTold = false;
+  const dismissGuard = isGuarded ? guardOrphans(processTree.mark, pid, permit) : null;
+  let wasSignaled = false;
   const onSignal = (name: StopSignal): void => {
     // The terminal has sent it to the program, too.
     if (/^SIG(INT|QUIT)$/.test(name) && isInForeground()) return;
-    isTold = true;
-    if (name === 'SIGTERM') void offspring.end(END_MS);
+    wasSignaled = true;
+    if (name === 'SIGTERM') void processTree.end(END_MS);
     else if (name === 'SIGHUP' && process.platform !== 'win32') child.kill(name);
-    else offspring.signal(name);
+    else processTree.signal(name);
   };
-  const onLost = (): void => void offspring.end(KILL_MS);
+  const onLost = (): void => void processTree.end(KILL_MS);
   const leaveStop = stop.each(onSignal);
   permit?.signal.addEventListener('abort', onLost);
   if (permit?.signal.aborted) onLost();
   const exitCode = await new Promise<number>((resolve) => {
     child.on('exit', (code, signal) => resolve(code ?? exitCodeOfSignal(signal ?? 'SIGKILL')));
   });
-  offspring.ended(pid);
-  if (isTold || (permit !== undefined && child.signalCode !== null)) await offspring.end(END_MS);
-  else if (permit !== undefined) await endRest(offspring, file, out);
-  await offspring.ending;
+  processTree.ended(pid);
+  if (wasSignaled || (permit !== undefined && child.signalCode !== null)) await processTree.end(END_MS);
+  else if (permit !== undefined) await endBackgroundProcesses(processTree, file, out);
+  await processTree.ending;
   leaveStop();
   permit?.signal.removeEventListener('abort', onLost);
   dismissGuard?.();
@@ -95,14 +95,14 @@ export async function runProgram({ words, env, input, permit, stop, out }: Progr
  * Terminates the background processes that a program left behind when it exited on its own. A process that started its
  * own session is a daemon and is left running.
  */
-async function endRest(offspring: Offspring, file: string, out: Output): Promise<void> {
+async function endBackgroundProcesses(processTree: ProcessTree, file: string, out: Output): Promise<void> {
   let left: number[] = [];
-  if (await until(SETTLE_MS, () => (left = offspring.alive(true)).length === 0, SETTLE_MS / 10)) return;
+  if (await until(SETTLE_MS, () => (left = processTree.alive(true)).length === 0, SETTLE_MS / 10)) return;
   out.note(`kvctl: ${file} has ended; its background processes are ended, too (process ${left.join(', ')})`);
-  await offspring.end(END_MS, { sparesDaemons: true });
+  await processTree.end(END_MS, { sparesDaemons: true });
 }
 
-async function whyNot(child: ChildProcess, file: string, out: Output): Promise<number> {
+async function reportSpawnError(child: ChildProcess, file: string, out: Output): Promise<number> {
   const [{ code, message }] = await once(child, 'error');
   out.note(`kvctl: cannot run ${file}: ${WHY_NOT[code] ?? message}`);
   return code === 'ENOENT' ? NOT_FOUND : NOT_RUNNABLE;

@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs';
 import { reasonOf, usage } from '../errors.js';
 
-let shown = process.env.KVCTL_TOKEN?.trim() ?? '';
+let currentToken = process.env.KVCTL_TOKEN?.trim() ?? '';
 
 /** @throws CliError usage: the file cannot be read, or is empty */
 export function takeTokenFrom(file: string): void {
@@ -16,10 +16,10 @@ export function takeTokenFrom(file: string): void {
     throw usage(`--token-file: ${file}: ${reasonOf(error)}`);
   }
   if (!/^\S+$/.test(text)) throw usage(`--token-file: ${file} has no token in it`);
-  shown = text;
+  currentToken = text;
 }
 
 /** Empty: none. */
 export function ownToken(): string {
-  return shown;
+  return currentToken;
 }

@@ -57,7 +57,7 @@ const transaction: Operand<TxnParts> = (word, { op, encoding }) => {
 };
 
 /** The result of an operation. */
-interface Done {
+interface ScriptResult {
   /** The fields of its JSON output, except line and ms. */
   readonly json: JsonFields;
   /** The human-readable form. May be empty. */
@@ -66,14 +66,14 @@ interface Done {
   readonly mismatch: string;
 }
 
-const done = (json: JsonFields, text: string, mismatch = ''): Done => ({ json, text, mismatch });
+const done = (json: JsonFields, text: string, mismatch = ''): ScriptResult => ({ json, text, mismatch });
 
 interface Operation<A = JsonFields> {
   /** The operands as HELP shows them. Those in brackets may be left out. */
   readonly words: string;
   readonly about: string;
   readonly has: { readonly [N in keyof A]: Operand<A[N]> };
-  readonly run: (operands: A, executor: Executor) => Promise<Done>;
+  readonly run: (operands: A, executor: Executor) => Promise<ScriptResult>;
 }
 
 const operation = <A>(row: Operation<A>): Operation => row as unknown as Operation;
@@ -304,28 +304,28 @@ export class Executor {
   }
 
   /** Runs an operation. Only one may run at a time. @throws KvdError when it fails */
-  async execute(asked: ScriptOperation, signal?: AbortSignal): Promise<Done> {
+  async execute(requested: ScriptOperation, signal?: AbortSignal): Promise<ScriptResult> {
     this.reading = defined({ signal });
-    const result = await (OPERATIONS.get(asked.op) as Operation).run(asked, this);
-    return { ...result, json: { ...headOf(asked), ...result.json } };
+    const result = await (OPERATIONS.get(requested.op) as Operation).run(requested, this);
+    return { ...result, json: { ...headOf(requested), ...result.json } };
   }
 
   /** The next WATCH begins after the revision of the last event, so other events of that revision are skipped. */
   async nextEvents(prefix: Bytes, count: number): Promise<WatchEvent[]> {
     const { signal } = this.reading;
     const { timeoutMs } = this.options;
-    const late = AbortSignal.timeout(timeoutMs);
+    const timeout = AbortSignal.timeout(timeoutMs);
     const events: WatchEvent[] = [];
     const after = await this.begin(signal);
     const watch = this.client.watch({
       prefix,
       fromRevision: after + 1,
-      signal: signal ? AbortSignal.any([signal, late]) : late,
+      signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
     });
     try {
       for await (const event of watch) if (events.push(event) === count) break;
     } catch (error) {
-      if (!late.aborted || signal?.aborted) throw error;
+      if (!timeout.aborted || signal?.aborted) throw error;
       throw new KvdError(
         'KVD_TIMEOUT',
         `${events.length} of ${count} events under ${shown(prefix)} within ${timeoutMs} ms`,

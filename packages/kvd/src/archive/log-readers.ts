@@ -8,7 +8,7 @@ import type { Slot } from '@kvd/paxos';
 import { type Clock, every, type Timer } from '../clock.js';
 
 /** An archiver that was offline for longer than this takes a new base snapshot. */
-const AWAY_MS = 24 * 3_600_000;
+const READER_TTL_MS = 24 * 3_600_000;
 /** Only this many of the most recently seen readers are tracked. */
 const READERS_MAX = 16;
 
@@ -22,7 +22,7 @@ export interface ReaderReport {
 }
 
 export class LogReaders {
-  readonly #known = new Map<string, { readonly from: Slot; readonly atMs: number }>();
+  readonly #positions = new Map<string, { readonly from: Slot; readonly atMs: number }>();
 
   /** @param nowMs a monotonic clock */
   constructor(private readonly nowMs: () => number) {}
@@ -34,7 +34,7 @@ export class LogReaders {
 
   /** The first slot that the named reader needs, or Infinity if the reader is unknown. */
   placeOf(name: string): Slot {
-    return this.#known.get(name)?.from ?? Number.POSITIVE_INFINITY;
+    return this.#positions.get(name)?.from ?? Number.POSITIVE_INFINITY;
   }
 
   /** Records that a connected reader has everything before the slot. */
@@ -44,26 +44,27 @@ export class LogReaders {
 
   report(): readonly ReaderReport[] {
     const nowMs = this.nowMs();
-    for (const [name, { atMs }] of this.#known) if (nowMs - atMs > AWAY_MS) this.#known.delete(name);
-    return [...this.#known].map(([name, { from, atMs }]) => ({ name, from, agoMs: nowMs - atMs }));
+    for (const [name, { atMs }] of this.#positions)
+      if (nowMs - atMs > READER_TTL_MS) this.#positions.delete(name);
+    return [...this.#positions].map(([name, { from, atMs }]) => ({ name, from, agoMs: nowMs - atMs }));
   }
 
   hear(reports: readonly ReaderReport[]): void {
     const nowMs = this.nowMs();
     for (const { name, from, agoMs } of reports) {
       const atMs = nowMs - agoMs;
-      if (atMs <= (this.#known.get(name)?.atMs ?? Number.NEGATIVE_INFINITY)) continue;
+      if (atMs <= (this.#positions.get(name)?.atMs ?? Number.NEGATIVE_INFINITY)) continue;
       // Delete first, so that the map stays ordered with the oldest reports first.
-      this.#known.delete(name);
-      this.#known.set(name, { from, atMs });
+      this.#positions.delete(name);
+      this.#positions.set(name, { from, atMs });
     }
-    for (const name of [...this.#known.keys()].slice(0, -READERS_MAX)) this.#known.delete(name);
+    for (const name of [...this.#positions.keys()].slice(0, -READERS_MAX)) this.#positions.delete(name);
   }
 }
 
 const WRITE_MS = 5_000;
 
-interface Written {
+interface ReadersFile {
   readonly wallMs: number;
   readonly readers: readonly ReaderReport[];
 }
@@ -72,9 +73,9 @@ interface Written {
  * Persists the readers across restarts: loads their file, and then keeps it up to date. The file may be stale, in which
  * case more of the log is retained.
  */
-export function keepInFile(known: LogReaders, path: string, clock: Clock): Timer {
+export function persistLogReaders(known: LogReaders, path: string, clock: Clock): Timer {
   try {
-    const { wallMs, readers } = JSON.parse(readFileSync(path, 'utf8')) as Written;
+    const { wallMs, readers } = JSON.parse(readFileSync(path, 'utf8')) as ReadersFile;
     const sinceMs = Math.max(0, Date.now() - wallMs);
     known.hear(readers.map((reader) => ({ ...reader, agoMs: reader.agoMs + sinceMs })));
   } catch {
@@ -86,7 +87,7 @@ export function keepInFile(known: LogReaders, path: string, clock: Clock): Timer
     const places = JSON.stringify(readers.map(({ name, from }) => [name, from]));
     if (places === written) return;
     try {
-      await writeFile(`${path}.new`, JSON.stringify({ wallMs: Date.now(), readers } satisfies Written));
+      await writeFile(`${path}.new`, JSON.stringify({ wallMs: Date.now(), readers } satisfies ReadersFile));
       await rename(`${path}.new`, path);
       written = places;
     } catch {
@@ -102,7 +103,7 @@ export function keepInFile(known: LogReaders, path: string, clock: Clock): Timer
 const UNSAVED_MS = 30_000;
 const STEP_MS = 1_000;
 
-export class ReaderPlace {
+export class ReaderCheckpoint {
   /** Samples of the next slot to send, with their times, in ascending order. */
   readonly #marks: { readonly next: Slot; readonly atMs: number }[];
 

@@ -4,12 +4,12 @@
  */
 import { readFileSync } from 'node:fs';
 import { nearest } from '@kvd/protocol';
-import { type Patience, untilItAnswers } from '@kvd/store';
+import { type DiskWaitOptions, waitUntilDiskResponds } from '@kvd/store';
 import { badUsage, type StartError } from '../exit-codes.js';
 import { isUnspecified, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import { expandHome } from '../options/home-path.js';
 import { OPTION_NAMES, OPTION_TABLE, type OptionName } from '../options/option-table.js';
-import { type Found, type KvdOptions, readOptions } from '../options/options.js';
+import { type OptionSource, type KvdOptions, readOptions } from '../options/options.js';
 import type { GivenOptions } from './messages.js';
 import path from 'node:path';
 
@@ -21,23 +21,26 @@ const BY_CAMEL_CASE: ReadonlyMap<string, OptionName> = new Map(
  * Parses the options, first waiting for the data directory's disk if necessary.
  * @throws StartError that names the option as the host program spells it
  */
-export async function readGivenOptions(given: GivenOptions, patience: Patience = {}): Promise<KvdOptions> {
+export async function readGivenOptions(
+  given: GivenOptions,
+  waitOptions: DiskWaitOptions = {},
+): Promise<KvdOptions> {
   const options = new Map<string, unknown>();
   for (const [camelCase, value] of Object.entries(given)) {
     const name = BY_CAMEL_CASE.get(camelCase);
     if (name === undefined) throw unknownOption(camelCase);
-    if (value !== undefined) options.set(name, plain(name, value));
+    if (value !== undefined) options.set(name, toFlagValue(name, value));
   }
   const data = options.get('data');
-  if (typeof data === 'string') await untilItAnswers(expandHome(data), patience);
-  addWhatFollows(options);
-  const givenAs = (name: string): Found | undefined =>
+  if (typeof data === 'string') await waitUntilDiskResponds(expandHome(data), waitOptions);
+  addDerivedOptions(options);
+  const givenAs = (name: string): OptionSource | undefined =>
     options.has(name) ? { value: options.get(name), where: 'given to startReplica' } : undefined;
   return readOptions(givenAs);
 }
 
 /** Turns `--tls-cert` into `tlsCert` in a message. */
-export function asGiven(message: string): string {
+export function flagsToCamelCase(message: string): string {
   return message.replace(/--([a-z]+(?:-[a-z]+)*)/g, (flag, name: string) =>
     Object.hasOwn(OPTION_TABLE, name) ? inCamelCase(name) : flag,
   );
@@ -54,7 +57,7 @@ function unknownOption(name: string): StartError {
 }
 
 /** Converts a list to the string form that the command-line flag takes. */
-function plain(name: OptionName, value: unknown): unknown {
+function toFlagValue(name: OptionName, value: unknown): unknown {
   const { kind, allowed } = OPTION_TABLE[name];
   if (kind !== 'text' || !allowed.startsWith('a list') || typeof value !== 'object' || value === null)
     return value;
@@ -68,7 +71,7 @@ function plain(name: OptionName, value: unknown): unknown {
  * Adds derived options: the id from an existing data directory, and the advertised address from `listen`. Without
  * `peers` and `join`, an empty directory bootstraps a single-replica cluster, which opens a port only if one was given.
  */
-function addWhatFollows(options: Map<string, unknown>): void {
+function addDerivedOptions(options: Map<string, unknown>): void {
   const data = options.get('data');
   if (data === undefined) throw badUsage(`--data is missing: ${OPTION_TABLE.data.allowed}`);
   if (typeof data !== 'string') return;
@@ -77,7 +80,7 @@ function addWhatFollows(options: Map<string, unknown>): void {
   if (!options.has('id') && (used !== null || isAlone)) options.set('id', used?.replicaId ?? 1);
   const [listen, advertise] = [options.get('listen'), options.get('advertise')];
   if (!isAlone || !isTextOrAbsent(listen) || !isTextOrAbsent(advertise)) return;
-  const address = advertise ?? (listen === undefined || isForAll(listen) ? undefined : listen);
+  const address = advertise ?? (listen === undefined || isWildcardAddress(listen) ? undefined : listen);
   if (address !== undefined) options.set('advertise', address);
   if (used !== null) return;
   if (listen !== undefined && address === undefined)
@@ -91,7 +94,7 @@ function isTextOrAbsent(value: unknown): value is string | undefined {
 }
 
 /** Whether the address means all interfaces. */
-function isForAll(listen: string): boolean {
+function isWildcardAddress(listen: string): boolean {
   try {
     return isUnspecified(parseAddress(listen.replace(/:0$/, ':1')));
   } catch {

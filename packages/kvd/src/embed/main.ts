@@ -2,22 +2,28 @@
  * The entry point of the child process that runs an embedded replica. Its threads, memory and crashes are isolated from
  * the host program. It takes commands from the host over IPC, and exits when the host does, however the host ends.
  */
-import type { OnWait } from '@kvd/store';
+import type { DiskWaitListener } from '@kvd/store';
 import { messageOf } from '../basics.js';
 import type { Daemon } from '../daemon.js';
 import { EXIT, type ExitCode, StartError } from '../exit-codes.js';
 import { createLog } from '../log/log.js';
 import { NO_ADDRESS } from '../options/addresses.js';
 import { requireReplicaPlatform } from '../platform.js';
-import { buildVersion, exitOnFault, growHeapFreely, startOnceFree, STOP_DEADLINE_MS } from '../program.js';
+import {
+  buildVersion,
+  exitOnFault,
+  growHeapFreely,
+  startWhenUnlocked,
+  STOP_DEADLINE_MS,
+} from '../process-setup.js';
 import { EphemeralData } from '../storage/ephemeral-data.js';
-import { asGiven, readGivenOptions } from './given-options.js';
+import { flagsToCamelCase, readGivenOptions } from './given-options.js';
 import type { FromReplica, GivenOptions, ToReplica } from './messages.js';
-import { ProgramPipe } from './program-pipe.js';
+import { HostSocket } from './host-socket.js';
 
-let running: { readonly daemon: Daemon; readonly pipe: ProgramPipe } | null = null;
+let running: { readonly daemon: Daemon; readonly pipe: HostSocket } | null = null;
 
-function tell(message: FromReplica): Promise<void> {
+function sendToHost(message: FromReplica): Promise<void> {
   return new Promise((resolve) => {
     if (process.connected) process.send?.(message, () => resolve());
     else resolve();
@@ -25,7 +31,7 @@ function tell(message: FromReplica): Promise<void> {
 }
 
 async function fail(exitCode: ExitCode, reason: string): Promise<never> {
-  await tell({ type: 'failed', exitCode, reason: asGiven(reason) });
+  await sendToHost({ type: 'failed', exitCode, reason: flagsToCamelCase(reason) });
   process.exit(exitCode);
 }
 
@@ -45,21 +51,21 @@ function stop(): void {
 
 async function run(given: GivenOptions): Promise<never> {
   requireReplicaPlatform();
-  const onWait: OnWait = (reason) => {
-    if (reason !== null) void tell({ type: 'waits', reason });
+  const onWait: DiskWaitListener = (reason) => {
+    if (reason !== null) void sendToHost({ type: 'waits', reason });
   };
   const options = await readGivenOptions(given, { onWait });
   const log = await createLog(options.logLevel, { replica: options.id });
   exitOnFault(log);
   const data = options.ephemeral ? new EphemeralData(options.dataDirectory) : null;
-  const daemon = await startOnceFree(options, { log, version: buildVersion(), isEmbedded: true, onWait });
+  const daemon = await startWhenUnlocked(options, { log, version: buildVersion(), isEmbedded: true, onWait });
   data?.begin();
   const { incarnation } = daemon.status();
-  const pipe = await ProgramPipe.open(incarnation, daemon.takeClient, [options.dataDirectory]);
+  const pipe = await HostSocket.open(incarnation, daemon.takeClient, [options.dataDirectory]);
   running = { daemon, pipe };
   if (!process.connected) stop();
   const address = daemon.address === NO_ADDRESS ? null : daemon.address;
-  void tell({ type: 'ready', id: options.id, address, pipe: pipe.path });
+  void sendToHost({ type: 'ready', id: options.id, address, pipe: pipe.path });
   const exitCode = await daemon.ended;
   pipe.close();
   data?.remove();
@@ -81,6 +87,6 @@ process.on('message', (message: ToReplica) => {
   else if (message.type === 'stop') stop();
   else {
     const status = running?.daemon.report() ?? {};
-    void tell({ type: 'status', number: message.number, status });
+    void sendToHost({ type: 'status', number: message.number, status });
   }
 });

@@ -5,39 +5,39 @@
 import type { ReplicaApi } from '@kvd/replica';
 
 const TOPIC = 'etcd';
-const TELL_MS = 2_000;
+const BROADCAST_MS = 2_000;
 /** Limits the number of stored addresses, which include those of former members. Further ids are ignored. */
-const KNOWN_MAX = 256;
+const ADDRESSES_MAX = 256;
 
 export class EtcdAddresses {
   readonly #replica: Pick<ReplicaApi, 'status' | 'tellOwner'>;
   readonly #own: Buffer;
-  readonly #known = new Map<number, string>();
+  readonly #byMember = new Map<number, string>();
   readonly #timer: NodeJS.Timeout;
 
   constructor(replica: Pick<ReplicaApi, 'status' | 'tellOwner'>, own: string) {
     this.#replica = replica;
     this.#own = Buffer.from(own);
-    this.#timer = setInterval(() => this.#tell(), TELL_MS);
+    this.#timer = setInterval(() => this.#broadcast(), BROADCAST_MS);
     this.#timer.unref();
-    this.#known.set(replica.status().id, own);
+    this.#byMember.set(replica.status().id, own);
   }
 
   /** Returns HOST:PORT, or undefined if the member has no etcd address or has not announced it yet. */
   of(member: number): string | undefined {
-    return this.#known.get(member);
+    return this.#byMember.get(member);
   }
 
   onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
-    if (topic !== TOPIC || (this.#known.size >= KNOWN_MAX && !this.#known.has(from))) return;
-    this.#known.set(from, Buffer.from(body).toString());
+    if (topic !== TOPIC || (this.#byMember.size >= ADDRESSES_MAX && !this.#byMember.has(from))) return;
+    this.#byMember.set(from, Buffer.from(body).toString());
   }
 
   stop(): void {
     clearInterval(this.#timer);
   }
 
-  #tell(): void {
+  #broadcast(): void {
     const { id, members } = this.#replica.status();
     for (const member of members)
       if (member.id !== id && member.connected) this.#replica.tellOwner(member.id, TOPIC, this.#own);

@@ -5,14 +5,14 @@
 import type { ReplicaApi } from '@kvd/replica';
 
 const TOPIC = 'disk-full';
-const TELL_MS = 2_000;
+const BROADCAST_MS = 2_000;
 /** After more consecutive missed messages than this, the other members assume that the disk has free space again. */
 const LOST_MAX = 3;
 
 export class FullDisks {
   readonly #replica: Pick<ReplicaApi, 'status' | 'tellOwner'>;
   readonly #isFull: () => boolean;
-  readonly #tellMs: number;
+  readonly #broadcastMs: number;
   readonly #timer: NodeJS.Timeout;
   /** When each other member last reported a full disk. */
   readonly #heardMs = new Map<number, number>();
@@ -20,12 +20,12 @@ export class FullDisks {
   constructor(
     replica: Pick<ReplicaApi, 'status' | 'tellOwner'>,
     isFull: () => boolean,
-    tellMs: number = TELL_MS,
+    broadcastMs: number = BROADCAST_MS,
   ) {
     this.#replica = replica;
     this.#isFull = isFull;
-    this.#tellMs = tellMs;
-    this.#timer = setInterval(() => this.#tell(), tellMs);
+    this.#broadcastMs = broadcastMs;
+    this.#timer = setInterval(() => this.#broadcast(), broadcastMs);
     this.#timer.unref();
   }
 
@@ -43,8 +43,8 @@ export class FullDisks {
     clearInterval(this.#timer);
   }
 
-  #tell(): void {
-    const endMs = performance.now() - LOST_MAX * this.#tellMs;
+  #broadcast(): void {
+    const endMs = performance.now() - LOST_MAX * this.#broadcastMs;
     for (const [id, heardMs] of this.#heardMs) if (heardMs < endMs) this.#heardMs.delete(id);
     if (!this.#isFull()) return;
     const { id, members } = this.#replica.status();

@@ -4,17 +4,17 @@
  */
 import type { ReplicaStatus } from '@kvd/replica';
 import type { Repair } from '@kvd/store';
-import type { TwinReport } from '@kvd/transport';
+import type { DuplicateIncarnationReport } from '@kvd/transport';
 import { type Fields, integerIn } from '../basics.js';
 import type { Chaos } from '../chaos.js';
 import { CHAOS_MS_MAX, PAXOS_ROLES } from '../options/option-table.js';
-import type { TlsFacts } from '../tls/certificates.js';
-import { type Call, fitting } from './call.js';
-import { type Answer, errorAnswer, jsonAnswer, OK } from './respond.js';
+import type { TlsStatus } from '../tls/certificates.js';
+import { type Call, validateBody } from './call.js';
+import { type HttpResponse, httpErrorResponse, jsonResponse, OK } from './respond.js';
 import * as v from 'valibot';
 
 /** The daemon's information about itself. */
-export interface DaemonFacts {
+export interface DaemonInfo {
   readonly version: string;
   readonly uptimeMs: number;
   /** Why the process should be restarted, or empty. */
@@ -30,7 +30,7 @@ export interface DaemonFacts {
   /**
    * Duplicate incarnations: replica ids under which two processes run on copies of one data directory. Default: none.
    */
-  readonly twins?: readonly TwinReport[];
+  readonly twins?: readonly DuplicateIncarnationReport[];
   /** Corruption that was found at startup and repaired from other replicas. Default: none. */
   readonly repairs?: readonly Repair[];
   /** The first slot in the archive spool, or Infinity (the default) if the spool is empty. */
@@ -42,7 +42,7 @@ export interface DaemonFacts {
   /** Whether the console may inject faults into this cluster. Default: false. */
   readonly isLocal?: boolean;
   /** The replica's TLS status. Absent or null without TLS. */
-  readonly tls?: TlsFacts | null;
+  readonly tls?: TlsStatus | null;
 }
 
 /** A smaller offset is ordinary clock drift. */
@@ -58,7 +58,7 @@ const CHAOS_SETTINGS = v.strictObject({
 });
 
 /** `reachable` is for tools that query many replicas and add rows for those that do not respond. */
-export function statusJson(status: ReplicaStatus, facts: DaemonFacts): Fields {
+export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
   const {
     version,
     uptimeMs,
@@ -71,7 +71,7 @@ export function statusJson(status: ReplicaStatus, facts: DaemonFacts): Fields {
     clockOffsetMs = 0,
     logKeptFrom = Number.POSITIVE_INFINITY,
     stateBytesOf = () => 0,
-  } = facts;
+  } = info;
   const more = {
     version,
     uptimeMs,
@@ -115,14 +115,14 @@ function progressOf(
  * The status for clients without a token when authentication is enabled. With `mayJoin` it includes the members'
  * addresses, which a joining replica needs.
  */
-export function littleStatus(status: ReplicaStatus, mayJoin: boolean): Answer {
+export function anonymousStatus(status: ReplicaStatus, mayJoin: boolean): HttpResponse {
   const { id, role, ready, leader, clusterId, members } = status;
   const cluster = mayJoin ? { clusterId, members } : {};
-  return jsonAnswer(200, { id, role, ready, leader, ...cluster, reachable: true, needsToken: true });
+  return jsonResponse(200, { id, role, ready, leader, ...cluster, reachable: true, needsToken: true });
 }
 
-export function littleMetrics({ id, ready }: ReplicaStatus): Answer {
-  return metricsAnswer(
+export function anonymousMetrics({ id, ready }: ReplicaStatus): HttpResponse {
+  return metricsResponse(
     `# HELP kvd_ready 1 when linearizable requests can be answered. Other metrics need a valid token.
 # TYPE kvd_ready gauge
 kvd_ready{replica="${id}"} ${ready ? 1 : 0}
@@ -130,7 +130,7 @@ kvd_ready{replica="${id}"} ${ready ? 1 : 0}
   );
 }
 
-export function metricsAnswer(body: string): Answer {
+export function metricsResponse(body: string): HttpResponse {
   return { status: 200, headers: { 'Content-Type': 'text/plain; version=0.0.4; charset=utf-8' }, body };
 }
 
@@ -138,30 +138,30 @@ export function metricsAnswer(body: string): Answer {
  * The liveness check: the process responds and its disk has not failed permanently. Supervisors have no token, so the
  * reason is withheld when authentication is enabled.
  */
-export function liveAnswer({ needsToken }: ReplicaStatus, { failure }: DaemonFacts): Answer {
-  if (failure !== '') return errorAnswer('KVD_STORAGE', needsToken ? 'not alive' : failure);
+export function livenessResponse({ needsToken }: ReplicaStatus, { failure }: DaemonInfo): HttpResponse {
+  if (failure !== '') return httpErrorResponse('KVD_STORAGE', needsToken ? 'not alive' : failure);
   return OK;
 }
 
 /** The readiness check: linearizable requests can be served, here or by the leader, and the replica is caught up. */
-export function readyAnswer(status: ReplicaStatus, facts: DaemonFacts): Answer {
-  if (facts.stopping) return errorAnswer('KVD_UNAVAILABLE', 'this replica is stopping');
+export function readinessResponse(status: ReplicaStatus, info: DaemonInfo): HttpResponse {
+  if (info.stopping) return httpErrorResponse('KVD_UNAVAILABLE', 'this replica is stopping');
   const { catchingUp } = status;
   if (status.ready && catchingUp === undefined) return OK;
-  if (status.needsToken) return errorAnswer('KVD_UNAVAILABLE', 'not ready');
-  if (status.ready) return errorAnswer('KVD_UNAVAILABLE', catchingUp ?? '');
+  if (status.needsToken) return httpErrorResponse('KVD_UNAVAILABLE', 'not ready');
+  if (status.ready) return httpErrorResponse('KVD_UNAVAILABLE', catchingUp ?? '');
   const why =
     status.leader === 0 ? 'no leader is known' : `the leader, replica ${status.leader}, does not answer`;
-  return errorAnswer('KVD_UNAVAILABLE', status.reason === '' ? why : status.reason);
+  return httpErrorResponse('KVD_UNAVAILABLE', status.reason === '' ? why : status.reason);
 }
 
-export function chaosAnswer(chaos: Chaos, status: ReplicaStatus): Answer {
-  return jsonAnswer(200, { ...chaos.settings, down: status.down });
+export function chaosResponse(chaos: Chaos, status: ReplicaStatus): HttpResponse {
+  return jsonResponse(200, { ...chaos.settings, down: status.down });
 }
 
 /** PUT /v1/chaos. Omitted settings are left unchanged. */
 export async function setChaos(chaos: Chaos, call: Call): Promise<void> {
   const hint = ` (the settings are ${Object.keys(CHAOS_SETTINGS.entries).join(', ')})`;
-  const settings = { ...chaos.settings, ...fitting(CHAOS_SETTINGS, await call.json(), hint) };
+  const settings = { ...chaos.settings, ...validateBody(CHAOS_SETTINGS, await call.json(), hint) };
   chaos.configure({ ...settings, roles: [...new Set(settings.roles)] });
 }

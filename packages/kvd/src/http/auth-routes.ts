@@ -20,7 +20,7 @@ import {
   bytesField,
   type Grant,
   JsonObject,
-  type MoreRights,
+  type ExtendedRights,
   prefixEnd,
   type QuotaUpdate,
   type RangeGrant,
@@ -34,36 +34,36 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
-import { openMembers, worthless } from '../rights/open-members.js';
+import { insecureMembers, insecureMembersMessage } from '../rights/insecure-members.js';
 import type { Call } from './call.js';
 import { type Mutation, readMutation } from './mutations.js';
 import { bad } from './query.js';
-import { type Answer, jsonAnswer } from './respond.js';
+import { type HttpResponse, jsonResponse } from './respond.js';
 
 const RIGHTS_FIELDS = ['admin', 'read', 'write', 'ranges', 'roles'];
 const QUOTA_FIELDS = ['maxKeys', 'maxBytes', 'rateBytes'];
 const TOKEN_FIELDS = [...RIGHTS_FIELDS, 'ends', 'rate', ...QUOTA_FIELDS].join(', ');
 const SAME_QUOTA: QuotaUpdate = { maxKeys: null, maxBytes: null, rateBytes: null };
 
-export async function getAuth(call: Call): Promise<Answer> {
+export async function getAuth(call: Call): Promise<HttpResponse> {
   const query = call.query('tokens', 'consistency');
   const list = query.flag('tokens');
   const { report } = await call.read('auth', { type: 'auth', consistency: query.consistency(), list });
-  return jsonAnswer(200, reportJson(report, list));
+  return jsonResponse(200, reportJson(report, list));
 }
 
 export async function postAuth(
   call: Call,
   { members, needsToken }: Pick<ReplicaStatus, 'members' | 'needsToken'>,
-): Promise<Answer> {
+): Promise<HttpResponse> {
   const send = readMutation(call);
   const body = new JsonObject(await call.json(), 'request', '');
   const mutation = readOne(body);
   body.end('one of enable, disable, create, update, rotate, revoke');
   // If authentication is already enabled, the state machine rejects the request. An unauthenticated client must not be
   // able to make this replica connect to others.
-  const open = mutation.type === 'auth-enable' && !needsToken ? await openMembers(members) : [];
-  if (open.length > 0) throw bad(worthless(open));
+  const open = mutation.type === 'auth-enable' && !needsToken ? await insecureMembers(members) : [];
+  if (open.length > 0) throw bad(insecureMembersMessage(open));
   return send(mutation);
 }
 
@@ -138,7 +138,7 @@ function numberIn(fields: JsonObject, name: string): number | null {
 }
 
 /** Omitted if there are no ranges or roles, because older members do not support them. */
-function readMore(fields: JsonObject): { readonly more?: MoreRights } {
+function readMore(fields: JsonObject): { readonly more?: ExtendedRights } {
   const ranges = listIn(fields, 'ranges', (range, path) => readRange(new JsonObject(range, path)));
   const roles = listIn(fields, 'roles', asText);
   return ranges.length + roles.length === 0 ? {} : { more: { ranges, roles } };

@@ -6,29 +6,29 @@
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { KvdError, type TokenId } from '@kvd/protocol';
-import { MIB, Shares } from '../basics.js';
+import { MIB, CapacityLimiter } from '../basics.js';
 import { tokenOf } from '../rights/identity.js';
 
 // A concurrency limiter (weighted semaphore) with a reserve for tokens that hold little of it. Other requests wait in
 // FIFO order.
 
-interface Waiting {
+interface Waiter {
   readonly token: TokenId;
   readonly size: number;
   readonly letIn: () => void;
 }
 
-export class Gate {
-  readonly #inside: Shares;
-  readonly #waiting = new Set<Waiting>();
+export class ConcurrencyGate {
+  readonly #usage: CapacityLimiter;
+  readonly #waiting = new Set<Waiter>();
 
   constructor(
-    room: number,
+    capacity: number,
     private readonly waitMs: number,
     /** The error message for waiters that time out. */
     private readonly whyNot: string,
   ) {
-    this.#inside = new Shares(room);
+    this.#usage = new CapacityLimiter(capacity);
   }
 
   /**
@@ -36,12 +36,12 @@ export class Gate {
    * @throws KvdError KVD_OVERLOADED
    */
   async enter(token: TokenId, size = 1): Promise<() => void> {
-    const inside = this.#inside;
-    const giveBack = inside.hasRoom(token, size) ? inside.take(token, size) : await this.#wait(token, size);
+    const usage = this.#usage;
+    const release = usage.hasRoom(token, size) ? usage.take(token, size) : await this.#wait(token, size);
     return () => {
-      giveBack();
+      release();
       // Admit the waiters that now fit, oldest first.
-      for (const next of this.#waiting) if (inside.hasRoom(next.token, next.size)) next.letIn();
+      for (const next of this.#waiting) if (usage.hasRoom(next.token, next.size)) next.letIn();
     };
   }
 
@@ -50,7 +50,7 @@ export class Gate {
       const letIn = (): void => {
         clearTimeout(timer);
         this.#waiting.delete(waiting);
-        resolve(this.#inside.take(token, size));
+        resolve(this.#usage.take(token, size));
       };
       const waiting = { token, size, letIn };
       const timer = setTimeout(() => {
@@ -62,16 +62,16 @@ export class Gate {
   }
 }
 
-const ROOM_BYTES = 256 * MIB;
+const BUDGET_BYTES = 256 * MIB;
 const WAIT_MS = 10_000;
 /** A body up to this size does not count against the memory budget. */
 const SMALL_BYTES = 16 * 1024;
 
 /** Shared by all ports of the process. */
-const LARGE_BODIES = new Gate(
-  ROOM_BYTES,
+const LARGE_BODIES = new ConcurrencyGate(
+  BUDGET_BYTES,
   WAIT_MS,
-  `requests with more than ${ROOM_BYTES / MIB} MiB are still on their way in; try again`,
+  `requests with more than ${BUDGET_BYTES / MIB} MiB are still on their way in; try again`,
 );
 
 /**
@@ -84,7 +84,7 @@ export function readBody(
   response: ServerResponse,
   bytesMax: number,
   expectsContinue: boolean,
-  largeBodies: Gate = LARGE_BODIES,
+  largeBodies: ConcurrencyGate = LARGE_BODIES,
 ): Promise<Buffer> {
   return new Promise((resolve, reject) => {
     // Unknown for a chunked body.
@@ -92,7 +92,7 @@ export function readBody(
     let body = Buffer.allocUnsafe(Math.min(declared, SMALL_BYTES));
     let length = 0;
     let isOver = false;
-    let hasAsked = false;
+    let hasRequestedMemory = false;
     let leave: (() => void) | null = null;
     const settle = (act: () => void): void => {
       if (isOver) return;
@@ -106,8 +106,8 @@ export function readBody(
     const tooLarge = (): void =>
       fail(new KvdError('KVD_TOO_LARGE', `the body is larger than ${bytesMax} bytes`));
     const onGone = (): void => fail(new KvdError('KVD_CLOSED', 'the client closed the connection'));
-    const waitForRoom = async (): Promise<void> => {
-      hasAsked = true;
+    const reserveMemory = async (): Promise<void> => {
+      hasRequestedMemory = true;
       request.pause();
       const left = await largeBodies.enter(tokenOf(request), declared || bytesMax);
       if (isOver) return left();
@@ -125,7 +125,7 @@ export function readBody(
       }
       chunk.copy(body, length);
       length = wanted;
-      if (!hasAsked && wanted > SMALL_BYTES && wanted !== declared) waitForRoom().catch(fail);
+      if (!hasRequestedMemory && wanted > SMALL_BYTES && wanted !== declared) reserveMemory().catch(fail);
     };
     const onEnd = (): void =>
       settle(() => resolve(length === body.length ? body : Buffer.from(body.subarray(0, length))));

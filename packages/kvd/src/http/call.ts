@@ -16,7 +16,7 @@ import { messageOf } from '../basics.js';
 import type { Requester } from '../requests/requester.js';
 import { readBody } from './body.js';
 import { bad, Query, timeoutOf } from './query.js';
-import { type Answer, sendAnswer } from './respond.js';
+import { type HttpResponse, sendResponse } from './respond.js';
 import * as v from 'valibot';
 
 const SMALL_BODY_BYTES_MAX = 64 * 1024;
@@ -77,7 +77,7 @@ export class Call {
 
   /**
    * Sends a read to the replica. If `client` is given, the read is canceled when that socket closes.
-   * @throws KvdError as mustBe()
+   * @throws KvdError as expectResponse()
    */
   async read<Type extends Success['type']>(
     type: Type,
@@ -85,15 +85,15 @@ export class Call {
     client?: Socket,
   ): Promise<Extract<Success, { type: Type }>> {
     const request = { timeoutMs: this.timeoutMs, consistency: 'linearizable', ...read } as Request;
-    return mustBe(await this.requester.request(request, client), type);
+    return expectResponse(await this.requester.request(request, client), type);
   }
 
-  send(answer: Answer): void {
-    sendAnswer(this.request, this.response, answer);
+  send(answer: HttpResponse): void {
+    sendResponse(this.request, this.response, answer);
   }
 }
 
-export function fitting<T>(schema: v.GenericSchema<unknown, T>, body: unknown, hint = ''): T {
+export function validateBody<T>(schema: v.GenericSchema<unknown, T>, body: unknown, hint = ''): T {
   const parsed = v.safeParse(schema, body);
   if (parsed.success) return parsed.output;
   const [issue] = parsed.issues;
@@ -104,7 +104,7 @@ export function fitting<T>(schema: v.GenericSchema<unknown, T>, body: unknown, h
  * Returns the response if it has the given type.
  * @throws KvdError if the read failed. The outcome is never unknown, because reads change nothing.
  */
-export function mustBe<Type extends Success['type']>(
+export function expectResponse<Type extends Success['type']>(
   response: Response,
   type: Type,
 ): Extract<Success, { type: Type }> {

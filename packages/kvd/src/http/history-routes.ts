@@ -14,11 +14,11 @@ import {
 import { compacted } from '@kvd/store';
 import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
-import { readMutation, repeatable } from './mutations.js';
+import { readMutation, sendIdempotent } from './mutations.js';
 import { bad, percentDecode } from './query.js';
-import type { Answer } from './respond.js';
+import type { HttpResponse } from './respond.js';
 
-interface Asked {
+interface HistorySelection {
   readonly request: HistoryRequest | HistoryBackRequest;
   /** The requested range of revisions. */
   readonly oldest: Revision;
@@ -45,7 +45,7 @@ export async function history(call: Call): Promise<void> {
     ...query.keyOrRange(),
     limit: query.limit(),
   };
-  const request: Asked['request'] = query.flag('reverse')
+  const request: HistorySelection['request'] = query.flag('reverse')
     ? {
         ...common,
         type: 'history-back',
@@ -55,8 +55,8 @@ export async function history(call: Call): Promise<void> {
   const page = await call.read('history', request);
   const { revision, compactRevision } = page;
   if (oldest > 0 && oldest <= compactRevision) throw compacted(oldest, compactRevision + 1);
-  const asked = { request, oldest, newest: newest ?? Number.POSITIVE_INFINITY };
-  await sendJsonLines(call, revision, () => linesOf(call, asked, page), {
+  const selection = { request, oldest, newest: newest ?? Number.POSITIVE_INFINITY };
+  await sendJsonLines(call, revision, () => linesOf(call, selection, page), {
     'Kvd-Compact-Revision': String(compactRevision),
   });
 }
@@ -67,7 +67,7 @@ export async function history(call: Call): Promise<void> {
  */
 async function* linesOf(
   call: Call,
-  { request, oldest, newest }: Asked,
+  { request, oldest, newest }: HistorySelection,
   firstPage: HistoryPage,
 ): AsyncGenerator<Iterable<object>> {
   let page = firstPage;
@@ -92,8 +92,9 @@ async function* linesOf(
       request.type === 'history' ? next.revision > newest : next.revision <= oldest && next.index === 0;
     if ((left === 0 && !isSplit) || isBeyond) return;
     const limit = request.limit === 0 ? 0 : left + 1;
-    const place = request.type === 'history' ? { ...request, start: next } : { ...request, before: next };
-    page = await call.read('history', { ...place, limit });
+    const nextRequest =
+      request.type === 'history' ? { ...request, start: next } : { ...request, before: next };
+    page = await call.read('history', { ...nextRequest, limit });
   }
 }
 
@@ -101,14 +102,14 @@ async function* linesOf(
  * With {"revision":N}, compacts the history up to that revision now. With {"keepRevisions":N,"keepMs":M}, sets the
  * retention policy.
  */
-export async function postCompact(call: Call): Promise<Answer> {
+export async function postCompact(call: Call): Promise<HttpResponse> {
   const mutate = readMutation(call);
   const known = 'revision, or keepRevisions and keepMs';
   const fields = await call.fields();
   if (!fields.has('keepRevisions') && !fields.has('keepMs')) {
     const revision = fields.wholeNumber('revision');
     fields.end(known);
-    return repeatable(call, { type: 'compact', revision });
+    return sendIdempotent(call, { type: 'compact', revision });
   }
   const bound = (name: string): number => (fields.has(name) ? fields.wholeNumber(name) : 0);
   const retention = { keepRevisions: bound('keepRevisions'), keepMs: bound('keepMs') };

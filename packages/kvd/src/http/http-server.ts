@@ -14,20 +14,20 @@ import type { Duplex } from 'node:stream';
 import { ANY_TOKEN, KvdError, type TokenId } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
 import { RefusalLog } from '@kvd/transport';
-import { listen, messageOf, Shares } from '../basics.js';
+import { listen, messageOf, CapacityLimiter } from '../basics.js';
 import type { Connections } from '../network/connections.js';
 import type { HostPort } from '../options/addresses.js';
 import { tokenOf } from '../rights/identity.js';
 import type { Certificates } from '../tls/certificates.js';
 import type { Pems } from '../tls/credentials.js';
 import { TlsPort } from '../tls/tls-port.js';
-import { type AdmissionRules, admitRequest, whyNoWebSocket } from './admission.js';
-import { Gate } from './body.js';
-import { allOver, Exchange, Line } from './line.js';
+import { type OriginRules, enforceOriginCheck, whyNoWebSocket } from './origin-check.js';
+import { ConcurrencyGate } from './body.js';
+import { allFinished, Exchange, RequestPipeline } from './request-pipeline.js';
 import { badHttp, type Refusal, refuse, refusePlain } from './refuse.js';
-import { answerTo, sendAnswer } from './respond.js';
+import { exceptionResponse, sendResponse } from './respond.js';
 import { type HttpTargets, route } from './router.js';
-import { turnOfLongAnswers } from './turns.js';
+import { yieldToOtherStreams } from './stream-scheduler.js';
 
 export interface HttpLimits {
   /** Open connections, WebSockets included. */
@@ -76,9 +76,9 @@ const DROPS_PER_LINE = 1_000;
 const HEADER_BYTES_MAX = 48 * 1024;
 
 /** Paths for supervisors, exempt from the limit on concurrent requests. */
-const ALWAYS = new Set(['/livez', '/readyz', '/metrics']);
+const UNLIMITED_PATHS = new Set(['/livez', '/readyz', '/metrics']);
 /** Paths for health probes, which have no client certificate. Their responses reveal nothing about the data. */
-const HEALTH = new Set(['/livez', '/readyz']);
+const HEALTH_PATHS = new Set(['/livez', '/readyz']);
 /** Paths whose responses have many entries. */
 const LISTINGS = new Set(['/v1/kv', '/v1/history', '/v1/folders', '/v1/search']);
 /** Counts as a listing although it is a POST, because it reads all entries of its range twice. */
@@ -88,13 +88,13 @@ const NO_WEBSOCKET: Refusal = [404, 'Not Found', 'KVD_NOT_FOUND', 'WebSockets ar
 const REFUSAL_LINES_MAX = 10;
 const LOGGED_URL_MAX = 200;
 /** Headers that request a protocol upgrade. They are removed when the upgrade is ignored. */
-const OFFER = new Set(['connection', 'http2-settings', 'upgrade']);
+const UPGRADE_HEADERS = new Set(['connection', 'http2-settings', 'upgrade']);
 
 /**
  * Since version 25, Node.js consumes the body of an upgrade request itself, so #withoutUpgrade cannot read it again.
  * Such a request is therefore not treated as an upgrade.
  */
-const READS_BODIES_OF_OFFERS = Number.parseInt(process.versions.node, 10) >= 25;
+const NODE_READS_UPGRADE_BODIES = Number.parseInt(process.versions.node, 10) >= 25;
 
 /** Takes over the socket of an upgrade. */
 export type UpgradeHandler = (request: IncomingMessage, socket: Duplex, head: Buffer) => void;
@@ -104,7 +104,7 @@ export interface HttpServerPorts {
   /** The handlers by path: `/peer` and `/client`. */
   readonly upgrades: ReadonlyMap<string, UpgradeHandler>;
   /** The rules of the origin check. */
-  readonly admission: AdmissionRules;
+  readonly admission: OriginRules;
   /** Default: no TLS. */
   readonly certificates?: Certificates | null;
   /** Decides which connections are evicted to make room for new ones. If absent, none is. */
@@ -121,20 +121,20 @@ export class HttpServer {
   /** Null without TLS. */
   readonly #tls: TlsPort | null;
   /** The HTTP connections, with their pending requests. */
-  readonly #sockets = new Map<Socket, Line>();
-  readonly #listings: Gate;
+  readonly #sockets = new Map<Socket, RequestPipeline>();
+  readonly #listings: ConcurrencyGate;
   readonly #refusals: RefusalLog;
   /** The in-flight requests of authorized clients. */
-  readonly #entered: Shares;
+  readonly #inFlight: CapacityLimiter;
   #active = 0;
   #dropped = 0;
 
   constructor(ports: HttpServerPorts, limits: HttpLimits = DEFAULT_HTTP_LIMITS) {
     this.#ports = ports;
     this.#limits = limits;
-    this.#entered = new Shares(limits.requests);
+    this.#inFlight = new CapacityLimiter(limits.requests);
     this.#refusals = new RefusalLog((fields) => ports.log('warn', 'request-refused', fields));
-    this.#listings = new Gate(
+    this.#listings = new ConcurrencyGate(
       limits.listings,
       limits.listingWaitMs,
       `more than ${limits.listings} scans and histories at once`,
@@ -146,7 +146,7 @@ export class HttpServer {
       keepAliveTimeout: limits.idleMs,
       connectionsCheckingInterval: limits.checkMs,
       noDelay: true,
-      ...(READS_BODIES_OF_OFFERS && {
+      ...(NODE_READS_UPGRADE_BODIES && {
         shouldUpgradeCallback: (request) => offersWebSocket(request) || !hasBody(request),
       }),
     };
@@ -217,11 +217,11 @@ export class HttpServer {
   #onConnection(socket: Socket): void {
     // #withoutUpgrade() emits a known connection again.
     if (this.#sockets.has(socket)) return;
-    const line = new Line();
-    this.#sockets.set(socket, line);
+    const pipeline = new RequestPipeline();
+    this.#sockets.set(socket, pipeline);
     socket.once('close', () => {
       this.#sockets.delete(socket);
-      line.end();
+      pipeline.end();
     });
   }
 
@@ -261,21 +261,21 @@ export class HttpServer {
       if (response.statusCode === 403) this.#logRefusal(request, 'no right to this', isAdmitted);
     });
     const earlier = this.#sockets.get(request.socket)?.join(exchange) ?? [];
-    if (this.#cutLongest(request.socket)) return;
+    if (this.#closeLongestPipeline(request.socket)) return;
     const path = pathOf(request);
     try {
-      if (!admitRequest(request, response, path, this.#ports.admission)) return;
+      if (!enforceOriginCheck(request, response, path, this.#ports.admission)) return;
       isAdmitted = true;
-      const refusal = HEALTH.has(path) ? null : this.#tls?.whyRefused(request.socket);
+      const refusal = HEALTH_PATHS.has(path) ? null : this.#tls?.whyRefused(request.socket);
       if (refusal) throw refusal;
-      if (earlier.length > 0) await allOver(earlier);
+      if (earlier.length > 0) await allFinished(earlier);
       // The client disconnected while the request was waiting.
       if (request.socket.destroyed) return;
       await route(this.#ports.targets, request, response, expectsContinue, (token) => {
         this.#ports.connections?.know(request.socket, token);
-        if (!ALWAYS.has(path)) this.#enter(exchange, token);
+        if (!UNLIMITED_PATHS.has(path)) this.#acquireRequestSlot(exchange, token);
         const isLong = path === RESTORE || (exchange.isRead && isListing(path, request));
-        return isLong ? this.#enterListing(exchange, token) : undefined;
+        return isLong ? this.#acquireListingSlot(exchange, token) : undefined;
       });
     } catch (error) {
       this.#fail(request, response, error);
@@ -286,7 +286,7 @@ export class HttpServer {
    * Bounds the memory used by pending requests by closing the connection with the most. Returns true if it closed this
    * one.
    */
-  #cutLongest(socket: Socket): boolean {
+  #closeLongestPipeline(socket: Socket): boolean {
     const { unansweredOfOne, unanswered } = this.#limits;
     const lengthOf = (one: Socket): number => this.#sockets.get(one)?.exchanges.size ?? 0;
     let longest = socket;
@@ -304,20 +304,20 @@ export class HttpServer {
     return longest === socket;
   }
 
-  async #enterListing(exchange: Exchange, token: TokenId): Promise<void> {
+  async #acquireListingSlot(exchange: Exchange, token: TokenId): Promise<void> {
     exchange.whenOver(await this.#listings.enter(token));
-    await turnOfLongAnswers();
+    await yieldToOtherStreams();
   }
 
   /**
    * Counts a request of an authorized client against the concurrency limit.
    * @throws KvdError KVD_OVERLOADED if the token has too many requests in flight
    */
-  #enter(exchange: Exchange, token: TokenId): void {
-    const entered = this.#entered;
-    if (!entered.hasRoom(token))
-      throw new KvdError('KVD_OVERLOADED', `more than ${entered.max} requests at once`);
-    exchange.whenOver(entered.take(token));
+  #acquireRequestSlot(exchange: Exchange, token: TokenId): void {
+    const inFlight = this.#inFlight;
+    if (!inFlight.hasRoom(token))
+      throw new KvdError('KVD_OVERLOADED', `more than ${inFlight.max} requests at once`);
+    exchange.whenOver(inFlight.take(token));
   }
 
   #fail(request: IncomingMessage, response: ServerResponse, error: unknown): void {
@@ -329,17 +329,19 @@ export class HttpServer {
       reason,
       ...stack,
     });
-    sendAnswer(request, response, answerTo(error));
+    sendResponse(request, response, exceptionResponse(error));
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    const line = this.#sockets.get(request.socket);
+    const pipeline = this.#sockets.get(request.socket);
     if (!offersWebSocket(request)) {
-      void allOver([...(line?.exchanges ?? [])]).then(() => this.#withoutUpgrade(request, socket, head));
+      void allFinished([...(pipeline?.exchanges ?? [])]).then(() =>
+        this.#withoutUpgrade(request, socket, head),
+      );
       return;
     }
     // The client would mistake a rejection, or bytes of the new protocol, for the response to an earlier write.
-    if (line?.owesAnswer) {
+    if (pipeline?.owesAnswer) {
       socket.destroy();
       return;
     }
@@ -357,16 +359,16 @@ export class HttpServer {
       handler(request, socket, head);
     };
     const refusal = this.#whyNoWebSocket(request, path);
-    const judged = path === '/client' && refusal === null ? this.#judgeClient(request) : null;
-    if (judged === null) finish(refusal);
-    else void judged.then(finish);
+    const authenticated = path === '/client' && refusal === null ? this.#authenticateClient(request) : null;
+    if (authenticated === null) finish(refusal);
+    else void authenticated.then(finish);
   }
 
   /** Checks the credentials of a connecting client. Null, returned directly or through the promise, means success. */
-  #judgeClient(request: IncomingMessage): Promise<Refusal | null> | null {
-    const judged = this.#ports.targets.door.refusalOf(ANY_TOKEN, tokenOf(request));
-    if (judged === null) return null;
-    return judged.then((refusal) => {
+  #authenticateClient(request: IncomingMessage): Promise<Refusal | null> | null {
+    const authenticated = this.#ports.targets.door.refusalOf(ANY_TOKEN, tokenOf(request));
+    if (authenticated === null) return null;
+    return authenticated.then((refusal) => {
       if (refusal === null) return null;
       this.#logRefusal(request, refusal.message);
       return [401, 'Unauthorized', 'KVD_UNAUTHENTICATED', refusal.message];
@@ -403,7 +405,7 @@ export class HttpServer {
     const { rawHeaders } = request;
     for (let i = 0; i < rawHeaders.length; i += 2) {
       const name = rawHeaders[i] as string;
-      if (!OFFER.has(name.toLowerCase())) lines.push(`${name}: ${rawHeaders[i + 1]}`);
+      if (!UPGRADE_HEADERS.has(name.toLowerCase())) lines.push(`${name}: ${rawHeaders[i + 1]}`);
     }
     if (/\bclose\b/i.test(request.headers.connection ?? '')) lines.push('Connection: close');
     socket.unshift(Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`, 'latin1'), head]));

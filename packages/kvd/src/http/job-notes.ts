@@ -13,7 +13,7 @@ import {
   writeJson,
 } from '@kvd/protocol';
 import type { QueueCall } from './queue-call.js';
-import { type Answer, jsonAnswer } from './respond.js';
+import { type HttpResponse, jsonResponse } from './respond.js';
 import { firstPage, followPages, scanOf } from './scan-routes.js';
 
 const membersOf = (value: Uint8Array): Map<string, string> => jsonMembers(Buffer.from(value).toString());
@@ -34,7 +34,7 @@ export async function stepsOf(queue: QueueCall, job: StoredJob): Promise<Map<str
   return steps;
 }
 
-export function storeProgress(queue: QueueCall, job: StoredJob, progress: string): Promise<Answer> {
+export function storeProgress(queue: QueueCall, job: StoredJob, progress: string): Promise<HttpResponse> {
   return changeNotes(queue, job, (notes) => notes.set('progress', progress));
 }
 
@@ -44,8 +44,8 @@ export async function storeStep(
   job: StoredJob,
   name: string,
   result: string,
-): Promise<Answer> {
-  if ((await stepsOf(queue, job)).has(name)) return jsonAnswer(200, { id: job.id });
+): Promise<HttpResponse> {
+  if ((await stepsOf(queue, job)).has(name)) return jsonResponse(200, { id: job.id });
   if (!(await hasStepKeys(queue)))
     return changeNotes(queue, job, (notes) => {
       const steps = jsonMembers(notes.get('steps') ?? '');
@@ -72,7 +72,7 @@ async function changeNotes(
   queue: QueueCall,
   job: StoredJob,
   change: (notes: Map<string, string>) => void,
-): Promise<Answer> {
+): Promise<HttpResponse> {
   const key = queue.keys.of('notes', job.id);
   const { entry } = await queue.call.read('entry', { type: 'get', key: Buffer.from(key), revision: 0 });
   const notes = entry === null ? new Map<string, string>() : membersOf(entry.value);
@@ -89,7 +89,7 @@ async function putUnlessChanged(
   key: string,
   value: string,
   modRevision: number,
-): Promise<Answer> {
+): Promise<HttpResponse> {
   const change = queue.keys.whileHeld(id, claim, op.put(key, value));
   const asRead: Compare = {
     key: Buffer.from(key),
@@ -98,6 +98,6 @@ async function putUnlessChanged(
     number: modRevision,
   };
   if (await queue.commit({ ...change, compares: [...change.compares, asRead] }))
-    return jsonAnswer(200, { id });
+    return jsonResponse(200, { id });
   throw new KvdError('KVD_UNAVAILABLE', `job '${id}' has changed meanwhile; send it again`, 'not-done');
 }

@@ -19,14 +19,14 @@ import type { Call } from './call.js';
 import { type Lines, sendJsonLines } from './json-lines.js';
 import { readMutation } from './mutations.js';
 import { bad, percentDecode } from './query.js';
-import { type Answer, jsonAnswer } from './respond.js';
+import { type HttpResponse, jsonResponse } from './respond.js';
 import type { WatchStreams } from './watch-routes.js';
 
 const PAGE_ENTRIES = 512;
 /** The timeout of a page read for a client that follows the journal. */
-const FOLLOWING_MS = 60_000;
+const FOLLOW_TIMEOUT_MS = 60_000;
 
-interface Asked {
+interface JournalReadParams {
   readonly request: JournalRequest;
   readonly limit: number;
   readonly follow: boolean;
@@ -34,7 +34,7 @@ interface Asked {
 }
 
 /** POST /v1/journals/NAME: the body is the entry. */
-export async function appendEntry(call: Call): Promise<Answer> {
+export async function appendEntry(call: Call): Promise<HttpResponse> {
   const journal = nameOf(call.rawKey);
   const mutate = readMutation(call);
   const value = await call.body(VALUE_BYTES_MAX);
@@ -42,7 +42,7 @@ export async function appendEntry(call: Call): Promise<Answer> {
   return mutate({ type: 'txn', compares: [], success, failure: [] }, (result) => {
     const [first] = result.type === 'txn' ? result.results : [];
     if (first?.type !== 'appended') throw new Error(`an append was answered with "${first?.type}"`);
-    return jsonAnswer(200, { index: first.index });
+    return jsonResponse(200, { index: first.index });
   });
 }
 
@@ -59,13 +59,13 @@ export async function readEntries(call: Call, watches: WatchStreams): Promise<vo
     from: query.wholeNumber('from') ?? 0,
     limit: Math.min(limit || PAGE_ENTRIES, PAGE_ENTRIES),
   };
-  const asked = { request, limit, follow: query.flag('follow'), details: query.flag('details') };
+  const params = { request, limit, follow: query.flag('follow'), details: query.flag('details') };
   // HTTP/1.0 does not support streaming responses.
-  if (asked.follow && (call.request.method === 'HEAD' || call.request.httpVersionMinor === 0))
+  if (params.follow && (call.request.method === 'HEAD' || call.request.httpVersionMinor === 0))
     throw bad('follow needs GET and HTTP/1.1');
-  if (asked.follow) watches.enter(call);
+  if (params.follow) watches.enter(call);
   const first = await call.read('journal', request, call.request.socket);
-  const lines: Lines = () => linesOf(pagesOf(watches, call, asked, first), asked, first.last);
+  const lines: Lines = () => linesOf(pagesOf(watches, call, params, first), params, first.last);
   await sendJsonLines(call, first.revision, lines, { 'X-Accel-Buffering': 'no' });
 }
 
@@ -73,7 +73,7 @@ export async function readEntries(call: Call, watches: WatchStreams): Promise<vo
 async function* pagesOf(
   watches: WatchStreams,
   call: Call,
-  { request, follow }: Asked,
+  { request, follow }: JournalReadParams,
   first: JournalPage,
 ): AsyncGenerator<JournalPage, void, undefined> {
   const { response } = call;
@@ -81,7 +81,7 @@ async function* pagesOf(
   const prefix = journalPrefix(request.journal);
   let page = first;
   let from = request.from;
-  let came: number | null = null;
+  let appendedIndex: number | null = null;
   for (;;) {
     from = (page.entries.at(-1)?.index ?? from - 1) + 1;
     yield page;
@@ -96,20 +96,21 @@ async function* pagesOf(
       };
       const watched = { ...range, fromRevision: page.revision + 1, previous: false };
       const [event] = await watches.change(call, watched);
-      came = event?.type === 'put' ? journalIndex(prefix, Buffer.from(event.entry.key).toString()) : null;
+      appendedIndex =
+        event?.type === 'put' ? journalIndex(prefix, Buffer.from(event.entry.key).toString()) : null;
       if (response.destroyed) return;
     }
-    const how = follow ? ({ timeoutMs: FOLLOWING_MS, consistency: 'stale' } as const) : {};
+    const how = follow ? ({ timeoutMs: FOLLOW_TIMEOUT_MS, consistency: 'stale' } as const) : {};
     const read = (first: number): Promise<JournalPage> =>
       call.read('journal', { ...request, ...how, from: first }, socket);
-    page = await readJournalOn(read, from, came);
+    page = await readJournalOn(read, from, appendedIndex);
   }
 }
 
 /** Without `follow`, entries appended after the first page was read are omitted, or the response might never end. */
 async function* linesOf(
   pages: AsyncIterable<JournalPage>,
-  { limit, follow, details }: Asked,
+  { limit, follow, details }: JournalReadParams,
   last: number,
 ): AsyncGenerator<Iterable<object>> {
   let left = limit === 0 ? Number.POSITIVE_INFINITY : limit;

@@ -5,14 +5,14 @@
 import type { ServerResponse } from 'node:http';
 import type { Revision } from '@kvd/protocol';
 import type { Call } from './call.js';
-import { type Answer, COMMON_HEADERS, STALLED_ANSWER_MS } from './respond.js';
-import { turnOfLongAnswers } from './turns.js';
+import { type HttpResponse, COMMON_HEADERS, STALLED_RESPONSE_MS } from './respond.js';
+import { yieldToOtherStreams } from './stream-scheduler.js';
 
 const WRITE_BYTES = 64 * 1024;
 const LINE_END = 0x0a;
 
 /** The most that is buffered of a response to an HTTP/1.0 client. A longer response is generated twice. */
-const KEPT_BYTES = 1024 * 1024;
+const BUFFER_BYTES_MAX = 1024 * 1024;
 
 /**
  * Returns pages of lines, starting from the beginning on each call. A later call may yield additional lines at the end.
@@ -27,7 +27,7 @@ export async function sendJsonLines(
   { request, response }: Call,
   revision: Revision | null,
   lines: Lines,
-  moreHeaders: Answer['headers'] = {},
+  moreHeaders: HttpResponse['headers'] = {},
 ): Promise<void> {
   const headers = {
     ...COMMON_HEADERS,
@@ -36,11 +36,11 @@ export async function sendJsonLines(
     ...moreHeaders,
   };
   if (request.method === 'HEAD') response.writeHead(200, headers).end();
-  else if (request.httpVersionMinor === 0) await sendMeasured(response, headers, lines);
+  else if (request.httpVersionMinor === 0) await sendWithContentLength(response, headers, lines);
   else {
     response.writeHead(200, headers);
-    for await (const piece of piecesOf(lines())) {
-      await writePiece(response, piece);
+    for await (const chunk of chunksOf(lines())) {
+      await writeChunk(response, chunk);
       if (response.destroyed) return;
     }
     response.end();
@@ -51,27 +51,27 @@ export async function sendJsonLines(
  * Responds to an HTTP/1.0 client, which nginx is by default. Such a client treats a response without a length as
  * complete when the connection closes, even if it was aborted. So the length is computed first.
  */
-async function sendMeasured(
+async function sendWithContentLength(
   response: ServerResponse,
-  headers: Answer['headers'],
+  headers: HttpResponse['headers'],
   lines: Lines,
 ): Promise<void> {
-  const kept: Buffer[] = [];
+  const buffered: Buffer[] = [];
   let left = 0;
-  for await (const piece of piecesOf(lines())) {
+  for await (const chunk of chunksOf(lines())) {
     if (response.destroyed) return;
-    left += piece.length;
-    if (left <= KEPT_BYTES) kept.push(piece);
-    else kept.length = 0;
-    await turnOfLongAnswers();
+    left += chunk.length;
+    if (left <= BUFFER_BYTES_MAX) buffered.push(chunk);
+    else buffered.length = 0;
+    await yieldToOtherStreams();
   }
   response.writeHead(200, { ...headers, 'Content-Length': left });
-  for await (const piece of left <= KEPT_BYTES ? kept : piecesOf(lines())) {
-    const part = piece.subarray(0, left);
+  for await (const chunk of left <= BUFFER_BYTES_MAX ? buffered : chunksOf(lines())) {
+    const part = chunk.subarray(0, left);
     // Some of the lines that were measured have since been compacted.
     if (part.at(-1) !== LINE_END) break;
     left -= part.length;
-    await writePiece(response, part);
+    await writeChunk(response, part);
     if (response.destroyed) return;
     if (left === 0) break;
   }
@@ -80,7 +80,7 @@ async function sendMeasured(
 }
 
 /** Yields whole lines, about 64 KiB at a time. */
-async function* piecesOf(pages: Pages): AsyncGenerator<Buffer> {
+async function* chunksOf(pages: Pages): AsyncGenerator<Buffer> {
   for await (const page of pages) {
     let text = '';
     for (const line of page) {
@@ -94,9 +94,9 @@ async function* piecesOf(pages: Pages): AsyncGenerator<Buffer> {
 }
 
 /** Writes one chunk of a streaming response, and then yields to the other streams. */
-export async function writePiece(response: ServerResponse, piece: Buffer): Promise<void> {
-  if (!response.write(piece)) await drained(response);
-  await turnOfLongAnswers();
+export async function writeChunk(response: ServerResponse, chunk: Buffer): Promise<void> {
+  if (!response.write(chunk)) await drained(response);
+  await yieldToOtherStreams();
 }
 
 /**
@@ -110,7 +110,7 @@ export function drained(response: ServerResponse): Promise<void> {
       response.off('drain', settle).off('close', settle);
       resolve();
     };
-    const timer = setTimeout(() => response.destroy(), STALLED_ANSWER_MS);
+    const timer = setTimeout(() => response.destroy(), STALLED_RESPONSE_MS);
     response.on('drain', settle).on('close', settle);
     if (response.destroyed) settle();
   });

@@ -16,10 +16,10 @@ import {
   type TxnOperation,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
-import { type Call, mustBe } from './call.js';
-import { type Mutation, readMutation, repeatable, type Success } from './mutations.js';
+import { type Call, expectResponse } from './call.js';
+import { type Mutation, readMutation, sendIdempotent, type Success } from './mutations.js';
 import { bad, idempotencyKeyOf, percentDecode, type Query } from './query.js';
-import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
+import { type HttpResponse, httpErrorResponse, jsonResponse } from './respond.js';
 import { scanOf } from './scan-routes.js';
 
 function decodeKey(rawKey: string): Uint8Array {
@@ -37,7 +37,7 @@ function decodeKey(rawKey: string): Uint8Array {
 }
 
 /** PUT /v1/kv/KEY, or /v1/kv?key=KEY: [?lease=ID | ?keep_lease][&if_absent | &if_revision=N]. */
-export async function putKey(call: Call): Promise<Answer> {
+export async function putKey(call: Call): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
   const query = call.query('lease', 'keep_lease', 'if_absent', 'if_revision');
   const condition = readCondition(query);
@@ -49,18 +49,20 @@ export async function putKey(call: Call): Promise<Answer> {
   if (condition === null && lease === 0 && !keepLease) return mutate({ type: 'put', key, value });
   const put = { type: 'put', key, value, lease, ...(keepLease && { keepLease }) } as const;
   const command = conditional(key, condition, put);
-  return mutate(command, (result) => tellConditional(result, condition, ({ revision }) => ({ revision })));
+  return mutate(command, (result) =>
+    conditionalResponse(result, condition, ({ revision }) => ({ revision })),
+  );
 }
 
 /** DELETE /v1/kv/KEY[?if_revision=N]. */
-export async function deleteKey(call: Call): Promise<Answer> {
+export async function deleteKey(call: Call): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
   const condition = readCondition(call.query('if_revision'));
   const mutate = readMutation(call);
   if (condition === null) return mutate({ type: 'delete', key });
   const command = conditional(key, condition, { type: 'delete', key });
   return mutate(command, (result) =>
-    tellConditional(result, condition, ({ revision, results: [first] }) => ({
+    conditionalResponse(result, condition, ({ revision, results: [first] }) => ({
       revision,
       deleted: first?.type === 'deleted' ? first.deleted : 0,
     })),
@@ -71,7 +73,7 @@ export async function deleteKey(call: Call): Promise<Answer> {
  * DELETE /v1/kv?prefix=P[&limit=N]. With a limit, only the first N keys are deleted, and `more` indicates whether
  * others remain.
  */
-export async function deletePrefix(call: Call): Promise<Answer> {
+export async function deletePrefix(call: Call): Promise<HttpResponse> {
   const query = call.query('prefix', 'limit');
   const from = query.bytes('prefix');
   if (from === undefined || from.length === 0) {
@@ -83,7 +85,7 @@ export async function deletePrefix(call: Call): Promise<Answer> {
   if (limit === 0) {
     const answer = await mutate({ type: 'delete-range', from, to });
     return answer.status === ERRORS.KVD_TOO_LARGE.httpStatus
-      ? errorAnswer('KVD_TOO_LARGE', TOO_MANY_KEYS)
+      ? httpErrorResponse('KVD_TOO_LARGE', TOO_MANY_KEYS)
       : answer;
   }
   if (idempotencyKeyOf(call.request) !== undefined) {
@@ -96,7 +98,7 @@ export async function deletePrefix(call: Call): Promise<Answer> {
   );
   return mutate({ type: 'delete-range', from, to: next ?? to }, (result) => {
     const { revision, deleted } = result as Extract<Success, { type: 'deleted' }>;
-    return jsonAnswer(200, { revision, deleted, more: next !== null });
+    return jsonResponse(200, { revision, deleted, more: next !== null });
   });
 }
 
@@ -104,18 +106,21 @@ const TOO_MANY_KEYS =
   'more than 100,000 keys or 64 MiB have this prefix, and nothing was deleted. &limit=10000 deletes the first 10,000 ' +
   'of them; repeat it until the answer says "more":false';
 
-export async function getKey(call: Call): Promise<Answer> {
+export async function getKey(call: Call): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
   const query = call.query('consistency', 'revision');
   const consistency = query.consistency();
   const revision = query.revision();
-  const asked = { type: 'get', timeoutMs: call.timeoutMs, consistency, key, revision } as const;
-  const { entry } = mustBe(await call.requester.request(asked, undefined, call.request.socket), 'entry');
-  if (entry !== null) return entryAnswer(entry);
-  return errorAnswer('KVD_NOT_FOUND', `there ${revision === 0 ? 'is' : 'was'} no such key`);
+  const request = { type: 'get', timeoutMs: call.timeoutMs, consistency, key, revision } as const;
+  const { entry } = expectResponse(
+    await call.requester.request(request, undefined, call.request.socket),
+    'entry',
+  );
+  if (entry !== null) return entryResponse(entry);
+  return httpErrorResponse('KVD_NOT_FOUND', `there ${revision === 0 ? 'is' : 'was'} no such key`);
 }
 
-function entryAnswer(entry: Entry): Answer {
+function entryResponse(entry: Entry): HttpResponse {
   const lease: Record<string, string> = entry.lease === 0 ? {} : { 'Kvd-Lease': String(entry.lease) };
   return {
     status: 200,
@@ -146,15 +151,15 @@ function conditional(key: Uint8Array, condition: Revision | null, operation: Txn
   return { type: 'txn', compares, success: [operation], failure: [] };
 }
 
-function tellConditional(
+function conditionalResponse(
   result: Success,
   condition: Revision | null,
-  tell: (txn: Extract<Success, { type: 'txn' }>) => object,
-): Answer {
-  if (result.type !== 'txn') return jsonAnswer(200, resultJson(result));
-  if (result.succeeded) return jsonAnswer(200, tell(result));
+  toJson: (txn: Extract<Success, { type: 'txn' }>) => object,
+): HttpResponse {
+  if (result.type !== 'txn') return jsonResponse(200, resultJson(result));
+  if (result.succeeded) return jsonResponse(200, toJson(result));
   const why = condition === 0 ? 'the key exists' : `the key was not last changed by revision ${condition}`;
-  return errorAnswer('KVD_CONDITION_FALSE', why);
+  return httpErrorResponse('KVD_CONDITION_FALSE', why);
 }
 
 // POST /v1/txn runs a transaction written in JSON. POST /v1/outcome reports the outcome of an earlier request. See
@@ -163,19 +168,19 @@ function tellConditional(
 /** The JSON is larger than the encoded request, which has its own limit. */
 const TXN_BODY_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
 
-export async function postTxn(call: Call): Promise<Answer> {
+export async function postTxn(call: Call): Promise<HttpResponse> {
   const mutate = readMutation(call);
   const parts = readTxnJson(await call.json(TXN_BODY_BYTES_MAX, parseTxnBody));
   return mutate({ type: 'txn', ...parts });
 }
 
-export async function postOutcome(call: Call): Promise<Answer> {
+export async function postOutcome(call: Call): Promise<HttpResponse> {
   const fields = await call.fields();
   const idempotencyKey = fields.hasBytes('idempotencyKey') ? fields.bytes('idempotencyKey') : null;
   const operation = idempotencyKey ?? fields.take('operation');
   fields.end('operation or idempotencyKey');
-  if (idempotencyKey !== null) return repeatable(call, { type: 'keyed-outcome', idempotencyKey });
+  if (idempotencyKey !== null) return sendIdempotent(call, { type: 'keyed-outcome', idempotencyKey });
   const id = typeof operation === 'string' ? parseOperationId(operation) : null;
   if (id === null) refuseAt('operation', 'must be SESSION.NUMBER, or there must be an idempotencyKey');
-  return repeatable(call, { type: 'outcome', ...id });
+  return sendIdempotent(call, { type: 'outcome', ...id });
 }

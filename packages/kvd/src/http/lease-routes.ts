@@ -10,12 +10,12 @@ import {
 } from '@kvd/protocol';
 import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
-import { readMutation, repeatable } from './mutations.js';
+import { readMutation, sendIdempotent } from './mutations.js';
 import { leaseOf } from './query.js';
-import { type Answer, jsonAnswer } from './respond.js';
+import { type HttpResponse, jsonResponse } from './respond.js';
 
 /** POST /v1/leases {"ttlMs":N}, with "lease":"ID" to choose the id. */
-export async function grantLease(call: Call): Promise<Answer> {
+export async function grantLease(call: Call): Promise<HttpResponse> {
   const mutate = readMutation(call);
   const fields = await call.fields();
   const ttlMs = fields.wholeNumber('ttlMs');
@@ -52,7 +52,7 @@ export async function listLeases(call: Call): Promise<void> {
 }
 
 /** GET /v1/leases/ID: one lease with its keys. */
-export async function showLease(call: Call): Promise<Answer> {
+export async function showLease(call: Call): Promise<HttpResponse> {
   const id = leaseOf(call.rawKey);
   const { leases, more } = await readLeases(call, id, 0);
   const [lease] = leases;
@@ -60,18 +60,18 @@ export async function showLease(call: Call): Promise<Answer> {
     const message = `lease ${id} has expired, was revoked or never was`;
     throw new KvdError('KVD_LEASE_NOT_FOUND', message);
   }
-  return jsonAnswer(200, { ...leaseJson(lease, true), ...(more ? { more } : {}) });
+  return jsonResponse(200, { ...leaseJson(lease, true), ...(more ? { more } : {}) });
 }
 
 /** DELETE /v1/leases/ID: revokes the lease and deletes its keys. */
-export function revokeLease(call: Call): Promise<Answer> {
+export function revokeLease(call: Call): Promise<HttpResponse> {
   const lease = leaseOf(call.rawKey);
   return readMutation(call)({ type: 'lease-revoke', lease });
 }
 
 /** POST /v1/leases/ID/keep-alive. */
-export function keepLeaseAlive(call: Call): Promise<Answer> {
-  return repeatable(call, { type: 'lease-keep-alive', lease: leaseOf(call.rawKey) });
+export function keepLeaseAlive(call: Call): Promise<HttpResponse> {
+  return sendIdempotent(call, { type: 'lease-keep-alive', lease: leaseOf(call.rawKey) });
 }
 
 function readLeases(call: Call, lease: LeaseId, after: LeaseId): Promise<LeasesPage> {

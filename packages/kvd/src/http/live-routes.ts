@@ -10,11 +10,11 @@ import { EVENT_STREAM_HEADERS } from './respond.js';
 
 const STREAMS_MAX = 16;
 /** The most bytes buffered for one client. A replica emits at most a few hundred KB per second. */
-const WAITING_BYTES_MAX = 1024 * 1024;
+const BUFFERED_BYTES_MAX = 1024 * 1024;
 /** A client that has read nothing for this long is disconnected. */
 const STALLED_MS = 30_000;
 /** How often the token is checked again, since it may be revoked while the stream is open. */
-const JUDGE_MS = 5_000;
+const REAUTHORIZE_MS = 5_000;
 
 export class LiveStreams {
   constructor(
@@ -30,15 +30,15 @@ export class LiveStreams {
       throw new KvdError('KVD_OVERLOADED', `more than ${STREAMS_MAX} watch this replica at work`);
     response.writeHead(200, EVENT_STREAM_HEADERS);
     const stream = new LiveStream(response, this.replicaId);
-    const judge = setInterval(() => void this.#judge(stream, token), JUDGE_MS);
+    const authTimer = setInterval(() => void this.#reauthorize(stream, token), REAUTHORIZE_MS);
     response.once('close', () => {
-      clearInterval(judge);
+      clearInterval(authTimer);
       this.hub.close(stream);
     });
     this.hub.open(stream);
   }
 
-  async #judge(stream: LiveStream, token: TokenId): Promise<void> {
+  async #reauthorize(stream: LiveStream, token: TokenId): Promise<void> {
     const refusal = await this.refusalOf(token);
     if (refusal !== null) stream.end(refusal.code, refusal.message);
   }
@@ -56,7 +56,7 @@ class LiveStream implements LiveSink {
   tell(event: string, json: string): void {
     const { destroyed, writableEnded, writableLength } = this.response;
     if (destroyed || writableEnded) return;
-    if (writableLength > WAITING_BYTES_MAX) {
+    if (writableLength > BUFFERED_BYTES_MAX) {
       this.#missed += 1;
       this.#fullSinceMs ??= performance.now();
       if (performance.now() - this.#fullSinceMs > STALLED_MS) this.response.destroy();

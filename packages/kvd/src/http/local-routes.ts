@@ -9,13 +9,13 @@ import { KvdError } from '@kvd/protocol';
 import type { PeerMesh } from '@kvd/transport';
 import { type Fields, integerIn } from '../basics.js';
 import type { Chaos } from '../chaos.js';
-import type { Cuts } from '../local/cuts.js';
+import type { LinkFaults } from '../local/link-faults.js';
 import type { LocalCluster } from '../local/local-cluster.js';
 import { PAXOS_ROLES } from '../options/option-table.js';
 import type { SlowLog } from '../storage/slow-log.js';
-import { isForForeignPage } from './admission.js';
-import { type Call, fitting } from './call.js';
-import { type Answer, COMMON_HEADERS, jsonAnswer, OK } from './respond.js';
+import { isThirdPartyRequest } from './origin-check.js';
+import { type Call, validateBody } from './call.js';
+import { type HttpResponse, COMMON_HEADERS, jsonResponse, OK } from './respond.js';
 import * as v from 'valibot';
 
 const SLOW_MS_MAX = 60_000;
@@ -69,11 +69,11 @@ const FAULTS = v.partial(
 /** These actions may terminate this replica, so the response is sent first. */
 const ENDS_REPLICA: ReadonlySet<string> = new Set(['kill', 'restart', 'pause', 'wipe']);
 
-interface LocalParts {
+interface LocalRoutesPorts {
   readonly replicaId: number;
   readonly cluster: LocalCluster;
   readonly mesh: Pick<PeerMesh, 'isCutOff'>;
-  readonly cuts: Cuts;
+  readonly cuts: LinkFaults;
   readonly log: SlowLog;
   readonly chaos: Chaos;
   /** Whether other machines can reach this replica. */
@@ -83,7 +83,7 @@ interface LocalParts {
 export class LocalRoutes {
   readonly #drills = new Set<{ kill(): void }>();
 
-  constructor(private readonly parts: LocalParts) {}
+  constructor(private readonly parts: LocalRoutesPorts) {}
 
   /**
    * Returns false if other machines can reach this replica, in which case fault injection is disabled.
@@ -91,13 +91,13 @@ export class LocalRoutes {
    */
   isThereFor({ response }: Call): boolean {
     if (this.parts.isReachable()) return false;
-    if (isForForeignPage(response))
+    if (isThirdPartyRequest(response))
       throw new KvdError('KVD_FORBIDDEN', 'only pages that a replica serves may break it');
     return true;
   }
 
-  async show(): Promise<Answer> {
-    return jsonAnswer(200, await this.parts.cluster.ask({}));
+  async show(): Promise<HttpResponse> {
+    return jsonResponse(200, await this.parts.cluster.ask({}));
   }
 
   stop(): void {
@@ -106,9 +106,9 @@ export class LocalRoutes {
   }
 
   /** Sets the faults that the replica injects into itself, for `kvctl cluster`. */
-  async setFaults(call: Call): Promise<Answer> {
+  async setFaults(call: Call): Promise<HttpResponse> {
     const { mesh, cuts, log, chaos } = this.parts;
-    const { cutOff, cut, mend, slowDiskMs, kill, restore } = fitting(FAULTS, await call.json());
+    const { cutOff, cut, mend, slowDiskMs, kill, restore } = validateBody(FAULTS, await call.json());
     if (cutOff !== undefined) mesh.isCutOff = cutOff;
     if (mend !== undefined) cuts.mend();
     if (cut !== undefined) cuts.cut(cut.from, cut.ms);
@@ -118,9 +118,9 @@ export class LocalRoutes {
     return this.showFaults();
   }
 
-  showFaults(): Answer {
+  showFaults(): HttpResponse {
     const { mesh, cuts, log, chaos } = this.parts;
-    return jsonAnswer(200, {
+    return jsonResponse(200, {
       cutOff: mesh.isCutOff,
       cutFrom: cuts.ids,
       slowDiskMs: log.delayMs,
@@ -128,21 +128,21 @@ export class LocalRoutes {
     });
   }
 
-  async act(call: Call): Promise<Answer | void> {
+  async act(call: Call): Promise<HttpResponse | void> {
     const { request, response } = call;
     const body = await call.json();
     if (typeof body === 'object' && body !== null && 'drill' in body)
-      return this.#runDrill(response, fitting(DRILL, body));
-    const action = fitting(ACTION, body);
+      return this.#runDrill(response, validateBody(DRILL, body));
+    const action = validateBody(ACTION, body);
     const { authorization } = request.headers;
-    const asked: Fields = { ...action, ...(authorization !== undefined && { authorization }) };
+    const command: Fields = { ...action, ...(authorization !== undefined && { authorization }) };
 
     if ('replica' in action && action.replica === this.parts.replicaId && ENDS_REPLICA.has(action.do)) {
       // The action terminates this replica, so it is forwarded after the response. If that fails, the reason is logged.
-      response.once('close', () => void this.parts.cluster.ask(asked).catch(() => undefined));
+      response.once('close', () => void this.parts.cluster.ask(command).catch(() => undefined));
       return { ...OK, headers: { ...OK.headers, Connection: 'close' } };
     }
-    await this.parts.cluster.ask(asked);
+    await this.parts.cluster.ask(command);
     return OK;
   }
 
@@ -153,22 +153,22 @@ export class LocalRoutes {
     const drill = this.parts.cluster.run('drill', 'run', name, '--duration', String(seconds));
     this.#drills.add(drill);
     response.writeHead(200, { ...COMMON_HEADERS, 'Content-Type': 'application/x-ndjson' });
-    const tell = (line: object): void => void response.write(`${JSON.stringify(line)}\n`);
-    let isJudged = false;
+    const sendLine = (line: object): void => void response.write(`${JSON.stringify(line)}\n`);
+    let hasVerdict = false;
     let last = '';
     createInterface(drill.stderr).on('line', (line) => {
       last = messageIn(line);
-      tell({ progress: last });
+      sendLine({ progress: last });
     });
     createInterface(drill.stdout).on('line', (line) => {
       const report = JSON.parse(line) as Fields;
-      isJudged = true;
-      tell({ verdict: report.verdict, report });
+      hasVerdict = true;
+      sendLine({ verdict: report.verdict, report });
     });
     response.once('close', () => drill.kill());
     drill.once('close', () => {
       this.#drills.delete(drill);
-      if (!isJudged) tell({ verdict: 'failed', report: { reason: last } });
+      if (!hasVerdict) sendLine({ verdict: 'failed', report: { reason: last } });
       response.end();
     });
   }

@@ -15,31 +15,31 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Slot } from '@kvd/paxos';
 import { KvdError, type Refusal, type Request, type Response, type TokenId } from '@kvd/protocol';
 import { encodeLogItem, type KvState, LOG_MAGIC } from '@kvd/store';
-import { type KeptLog, originOf, type OwnLog } from '../archive/kept-log.js';
-import { type LogReaders, ReaderPlace } from '../archive/log-readers.js';
+import { type ArchiveSpool, originOf, type LogSource } from '../archive/archive-spool.js';
+import { type LogReaders, ReaderCheckpoint } from '../archive/log-readers.js';
 import { readLog } from '../basics.js';
 import { every, systemClock } from '../clock.js';
-import { ONLY_LOOK } from './member-routes.js';
-import { type Call, mustBe } from './call.js';
-import { drained, writePiece } from './json-lines.js';
+import { LIST_MEMBERS } from './member-routes.js';
+import { type Call, expectResponse } from './call.js';
+import { drained, writeChunk } from './json-lines.js';
 import { COMMON_HEADERS } from './respond.js';
-import { mustHave, NEXT_TO_NOTHING } from './snapshot-routes.js';
-import { turnOfLongAnswers } from './turns.js';
+import { requireState, MINIMAL_READ } from './snapshot-routes.js';
+import { yieldToOtherStreams } from './stream-scheduler.js';
 
 /** Each reader costs this process CPU time and disk reads. */
 const READERS_MAX = 4;
 const PAGE_BYTES = 256 * 1024;
 /** The state is flushed every 100 ms. */
 const POLL_MS = 50;
-const ASK_MS = 1_000;
-const ASK_TIMEOUT_MS = 5_000;
+const LEADER_CHECK_MS = 1_000;
+const LEADER_CHECK_TIMEOUT_MS = 5_000;
 
-interface LogPorts extends OwnLog {
+interface LogPorts extends LogSource {
   /** Null when this replica keeps no state. */
   readonly state: Pick<KvState, 'durable'> | null;
 
   /** The archive spool: chosen slots that were truncated from the log and are retained for archivers. */
-  readonly kept: Pick<KeptLog, 'has' | 'read'>;
+  readonly kept: Pick<ArchiveSpool, 'has' | 'read'>;
   readonly readers: Pick<LogReaders, 'isAt' | 'placeOf'>;
 
   /** Sends a request on behalf of this process. */
@@ -63,18 +63,18 @@ export class LogStreams {
     const from = query.wholeNumber('from');
     const reader = query.name('reader');
     const { ask, held, kept, readers } = this.ports;
-    const state = mustHave(this.ports.state);
+    const state = requireState(this.ports.state);
     if (this.#open >= READERS_MAX)
       throw new KvdError('KVD_OVERLOADED', `more than ${READERS_MAX} read the log of this replica`);
     // Like every read, this is rejected while the state may be corrupt.
-    mustBe(await ask({ ...NEXT_TO_NOTHING, timeoutMs: ASK_TIMEOUT_MS }), 'page');
+    expectResponse(await ask({ ...MINIMAL_READ, timeoutMs: LEADER_CHECK_TIMEOUT_MS }), 'page');
     const firstSlot = from ?? state.durable.slot + 1;
     const { cutThrough } = held();
     if (firstSlot <= cutThrough && !kept.has(firstSlot))
       throw new KvdError('KVD_COMPACTED', `the log of this replica begins with slot ${cutThrough + 1}`);
     // What the reader received on its previous connection may not be on its disk yet.
     const savedFrom = from === undefined || reader === undefined ? firstSlot : readers.placeOf(reader);
-    const place = new ReaderPlace(Math.min(firstSlot, savedFrom), performance.now());
+    const place = new ReaderCheckpoint(Math.min(firstSlot, savedFrom), performance.now());
     const note = (): void => {
       if (reader !== undefined) readers.isAt(reader, place.saved);
     };
@@ -97,9 +97,9 @@ class LogStream {
    */
   #chosen: { readonly slot: Slot; readonly atMs: number } | null = null;
   /** The last slot for which the state hash was sent. */
-  #told: Slot = 0;
+  #lastHashedSlot: Slot = 0;
   /** Whether the origin block has been sent, which marks the following entries as coming from this replica's log. */
-  #isIntroduced = false;
+  #hasSentOrigin = false;
 
   constructor(
     private readonly response: ServerResponse,
@@ -108,17 +108,20 @@ class LogStream {
     /** The slot to be sent next. */
     private next: Slot,
     private readonly token: TokenId,
-    private readonly place: ReaderPlace,
+    private readonly place: ReaderCheckpoint,
     /** Records the reader's saved position. */
     private readonly note: () => void,
   ) {}
 
   async run(): Promise<void> {
     const { response } = this;
-    const timers = [every(systemClock, ASK_MS, this.note), every(systemClock, ASK_MS, () => this.#ask())];
+    const timers = [
+      every(systemClock, LEADER_CHECK_MS, this.note),
+      every(systemClock, LEADER_CHECK_MS, () => this.#checkWithLeader()),
+    ];
     try {
       this.note();
-      void this.#ask();
+      void this.#checkWithLeader();
       while (!response.destroyed && (await this.#sendMore()));
     } finally {
       for (const timer of timers) timer.cancel();
@@ -133,9 +136,9 @@ class LogStream {
     const { slot, revision, stateHash } = this.state.durable;
     const { cutThrough, chosenThrough } = ports.held();
     this.place.onTaken(this.next, performance.now());
-    if (this.next <= cutThrough) return this.#sendKept();
-    if (!this.#isIntroduced) response.write(originOf(ports, this.next));
-    this.#isIntroduced = true;
+    if (this.next <= cutThrough) return this.#sendFromSpool();
+    if (!this.#hasSentOrigin) response.write(originOf(ports, this.next));
+    this.#hasSentOrigin = true;
     const through = Math.min(slot, chosenThrough);
     const isMore = this.next <= through;
     if (isMore) {
@@ -145,8 +148,8 @@ class LogStream {
       this.next += entries.length;
       if (!response.write(Buffer.concat(blocks))) await drained(response);
     }
-    if (this.next - 1 === slot && this.#told !== slot) {
-      this.#told = slot;
+    if (this.next - 1 === slot && this.#lastHashedSlot !== slot) {
+      this.#lastHashedSlot = slot;
       response.write(encodeLogItem({ type: 'state', slot, revision, stateHash }));
     }
     if (this.#chosen !== null && this.#chosen.slot < this.next) {
@@ -154,22 +157,22 @@ class LogStream {
       this.#chosen = null;
       response.write(encodeLogItem({ type: 'complete', agoMs }));
     }
-    if (isMore) await turnOfLongAnswers();
+    if (isMore) await yieldToOtherStreams();
     else await sleep(POLL_MS);
     return true;
   }
 
   /** Sends one part from the archive spool. Returns false if the spool does not have the next slot. */
-  async #sendKept(): Promise<boolean> {
+  async #sendFromSpool(): Promise<boolean> {
     const { response, next } = this;
     let page: Buffer[] = [];
     let bytes = 0;
     const send = async (): Promise<void> => {
-      await writePiece(response, Buffer.concat(page));
+      await writeChunk(response, Buffer.concat(page));
       page = [];
       bytes = 0;
     };
-    this.#isIntroduced = false;
+    this.#hasSentOrigin = false;
     for await (const read of this.ports.kept.read(next)) {
       if (response.destroyed) return false;
       if (read.item.type === 'entry') this.next = read.item.slot + 1;
@@ -181,14 +184,14 @@ class LogStream {
     return this.next > next;
   }
 
-  async #ask(): Promise<void> {
+  async #checkWithLeader(): Promise<void> {
     const { response, ports, token } = this;
     const atMs = performance.now();
-    const timeoutMs = ASK_TIMEOUT_MS;
-    const page = await ports.ask({ ...NEXT_TO_NOTHING, timeoutMs });
+    const timeoutMs = LEADER_CHECK_TIMEOUT_MS;
+    const page = await ports.ask({ ...MINIMAL_READ, timeoutMs });
     // By now the token may have been revoked, or the state may no longer be trusted.
     if (page.type !== 'page' || ports.refusalOf(token) !== null) response.destroy();
-    const members = await ports.ask({ type: 'members', timeoutMs, ...ONLY_LOOK });
+    const members = await ports.ask({ type: 'members', timeoutMs, ...LIST_MEMBERS });
     // Keep the first target until it is reached: a newer one might always stay ahead of a slow disk.
     if (members.type === 'members') this.#chosen ??= { slot: members.report.chosenThrough, atMs };
   }

@@ -4,19 +4,19 @@
  * may safely retry it.
  */
 import { MEMBERS_JSON_BYTES_MAX, type MembersQuery, readMembersQuery } from '@kvd/protocol';
-import { type Call, mustBe } from './call.js';
+import { type Call, expectResponse } from './call.js';
 import { errorOf } from './mutations.js';
-import { type Answer, jsonAnswer } from './respond.js';
+import { type HttpResponse, jsonResponse } from './respond.js';
 
 /** A query that lists the members and changes nothing. */
-export const ONLY_LOOK: MembersQuery = { change: null, plan: false, force: false };
+export const LIST_MEMBERS: MembersQuery = { change: null, plan: false, force: false };
 
-export async function members(call: Call): Promise<Answer> {
+export async function members(call: Call): Promise<HttpResponse> {
   const { timeoutMs, request, requester } = call;
   const query =
-    request.method === 'POST' ? readMembersQuery(await call.json(MEMBERS_JSON_BYTES_MAX)) : ONLY_LOOK;
+    request.method === 'POST' ? readMembersQuery(await call.json(MEMBERS_JSON_BYTES_MAX)) : LIST_MEMBERS;
   const response = await requester.request({ type: 'members', timeoutMs, ...query });
   const changes = query.change !== null && !query.plan;
   if (changes && response.type === 'error') return errorOf(response);
-  return jsonAnswer(200, mustBe(response, 'members').report);
+  return jsonResponse(200, expectResponse(response, 'members').report);
 }

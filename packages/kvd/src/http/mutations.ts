@@ -17,33 +17,33 @@ import {
 } from '@kvd/protocol';
 import type { Call } from './call.js';
 import { bad, idempotencyKeyOf, noteOf, timeoutOf } from './query.js';
-import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
+import { type HttpResponse, httpErrorResponse, jsonResponse } from './respond.js';
 
 /** Converts a successful result to a response. */
-export type Tell = (result: Success) => Answer;
+export type ResultRenderer = (result: Success) => HttpResponse;
 export type Success = Exclude<CommandResult, { type: 'error' }>;
 /** A command without its origin, which is added here. */
 export type Mutation = WithoutOrigin<Command>;
 type WithoutOrigin<C> = C extends { readonly origin: Origin } ? Omit<C, 'origin'> : never;
 
-const tellAll: Tell = (result) =>
-  jsonAnswer(200, result.type === 'done' ? { status: 'ok' } : resultJson(result));
+const renderFullResult: ResultRenderer = (result) =>
+  jsonResponse(200, result.type === 'done' ? { status: 'ok' } : resultJson(result));
 
 /**
  * Validates the headers of a write before its body is read, and returns a function that submits a command with them.
- * `tell` converts a successful result to a response. Error results are converted here.
+ * `render` converts a successful result to a response. Error results are converted here.
  */
 export function readMutation(
   { requester, request }: Call,
   reasonOf = (given: string): string => given,
-): (command: Mutation, tell?: Tell) => Promise<Answer> {
+): (command: Mutation, render?: ResultRenderer) => Promise<HttpResponse> {
   refuseConditions(request);
   const timeoutMs = timeoutOf(request);
   const idempotencyKey = idempotencyKeyOf(request);
   const { principal, reason: given } = noteOf(request);
   const reason = reasonOf(given);
   const client = request.socket;
-  return async (mutation, tell = tellAll) => {
+  return async (mutation, render = renderFullResult) => {
     const encode = (origin: Origin): Uint8Array => {
       const command = encodeCommand({ ...mutation, origin });
       return principal + reason === ''
@@ -51,9 +51,9 @@ export function readMutation(
         : encodeCommand({ type: 'noted', principal, reason, command });
     };
     if (idempotencyKey === undefined)
-      return tellOutcome(await requester.session.mutate(timeoutMs, encode, client), tell);
+      return renderOutcome(await requester.session.mutate(timeoutMs, encode, client), render);
     const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encode(NO_ORIGIN) });
-    return tellOutcome(await requester.request({ type: 'mutate', timeoutMs, command }, client), tell);
+    return renderOutcome(await requester.request({ type: 'mutate', timeoutMs, command }, client), render);
   };
 }
 
@@ -73,24 +73,24 @@ function refuseConditions({ headers }: IncomingMessage): void {
 }
 
 /** Submits a command that is safe to repeat and changes no key, without an idempotency key or a note. */
-export async function repeatable(
+export async function sendIdempotent(
   { requester, timeoutMs, request }: Call,
   command: Command,
-  tell: Tell = tellAll,
-): Promise<Answer> {
-  const asked: MutateRequest = { type: 'mutate', timeoutMs, command: encodeCommand(command) };
-  return tellOutcome(await requester.request(asked, request.socket), tell);
+  render: ResultRenderer = renderFullResult,
+): Promise<HttpResponse> {
+  const mutateRequest: MutateRequest = { type: 'mutate', timeoutMs, command: encodeCommand(command) };
+  return renderOutcome(await requester.request(mutateRequest, request.socket), render);
 }
 
 /** Converts the error of a write to a response, which indicates if the outcome is unknown. */
-export function errorOf({ code, message, outcome }: Extract<Response, { type: 'error' }>): Answer {
+export function errorOf({ code, message, outcome }: Extract<Response, { type: 'error' }>): HttpResponse {
   const lost = outcome === 'unknown' && ERRORS[code].httpStatus === 503;
-  return errorAnswer(lost ? 'KVD_OUTCOME_UNKNOWN' : code, message);
+  return httpErrorResponse(lost ? 'KVD_OUTCOME_UNKNOWN' : code, message);
 }
 
-function tellOutcome(response: Response, tell: Tell): Answer {
+function renderOutcome(response: Response, render: ResultRenderer): HttpResponse {
   if (response.type === 'error') return errorOf(response);
   if (response.type !== 'result') throw new Error(`a mutation was answered with "${response.type}"`);
   const { result } = response;
-  return result.type === 'error' ? errorAnswer(result.code, result.message) : tell(result);
+  return result.type === 'error' ? httpErrorResponse(result.code, result.message) : render(result);
 }

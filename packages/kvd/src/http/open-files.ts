@@ -41,7 +41,7 @@ export function connectionsFor(filesMax: number, ports = 1): number {
 
 const WATCH_MS = 30_000;
 /** The fraction of the limit above which a warning is logged. */
-const SHARE_MAX = 0.95;
+const WARN_FRACTION = 0.95;
 
 /**
  * Logs a warning when the process is running out of file descriptors, because connections are then dropped silently.
@@ -53,7 +53,7 @@ export function watchOpenFiles(
 ): Timer {
   return every(clock, WATCH_MS, () => {
     const { open, max } = counts();
-    if (open > SHARE_MAX * max)
+    if (open > WARN_FRACTION * max)
       warn({ open, max, reason: `${open} of ${max} open files are in use: raise ulimit -n` });
   });
 }

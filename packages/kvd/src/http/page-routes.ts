@@ -9,9 +9,9 @@ import { extname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
-import type { Answer } from './respond.js';
+import type { HttpResponse } from './respond.js';
 
-const FOLDER = fileURLToPath(new URL('../../../console/page', import.meta.url));
+const PAGE_DIRECTORY = fileURLToPath(new URL('../../../console/page', import.meta.url));
 const FILES = '/console/';
 const PAGE = 'index.html';
 /** The service worker, which lets the page reload while its replica is not responding. */
@@ -51,40 +51,40 @@ interface PageFile {
 let files: Promise<ReadonlyMap<string, PageFile>> | null = null;
 
 /** Returns a console file, or null if the path names none or a non-browser client requests `/`. */
-export async function pageAnswer(
+export async function pageResponse(
   path: string,
   { accept = '', 'accept-encoding': encodings = '' }: IncomingHttpHeaders,
-): Promise<Answer | null> {
+): Promise<HttpResponse | null> {
   const name = path === '/' ? PAGE : path.startsWith(FILES) ? path.slice(FILES.length) : '';
   if (name === '' || (path === '/' && !accept.includes('text/html'))) return null;
   files ??= readFiles();
   const file = (await files).get(name);
   if (file === undefined) return null;
-  const isPacked = /\bgzip\b/.test(String(encodings));
+  const acceptsGzip = /\bgzip\b/.test(String(encodings));
   return {
     status: 200,
     headers: {
       ...file.headers,
       'Content-Security-Policy': POLICY,
-      ...(isPacked && { 'Content-Encoding': 'gzip' }),
+      ...(acceptsGzip && { 'Content-Encoding': 'gzip' }),
     },
-    body: isPacked ? file.packed : file.plain,
+    body: acceptsGzip ? file.packed : file.plain,
   };
 }
 
 async function readFiles(): Promise<ReadonlyMap<string, PageFile>> {
-  const names = await readdir(FOLDER).catch(() => []);
+  const names = await readdir(PAGE_DIRECTORY).catch(() => []);
   return new Map(await Promise.all(names.map(async (name) => [name, await readPageFile(name)] as const)));
 }
 
 async function readPageFile(name: string): Promise<PageFile> {
-  const plain = await readFile(join(FOLDER, name));
+  const plain = await readFile(join(PAGE_DIRECTORY, name));
   // The other files have a hash in their name, or content that never changes.
-  const isNamedOnce = extname(name) !== '.html' && name !== WORKER;
+  const isImmutable = extname(name) !== '.html' && name !== WORKER;
   const headers = {
     'Content-Type': TYPES[extname(name)] ?? 'application/octet-stream',
     'Referrer-Policy': 'no-referrer',
-    'Cache-Control': isNamedOnce ? 'max-age=31536000, immutable' : 'no-store',
+    'Cache-Control': isImmutable ? 'max-age=31536000, immutable' : 'no-store',
     ...(name === WORKER && { 'Service-Worker-Allowed': '/' }),
     Vary: 'Accept, Accept-Encoding',
   };

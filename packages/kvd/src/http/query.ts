@@ -111,7 +111,7 @@ export class Query {
     const from = this.bytes('from');
     return {
       from: from !== undefined && Buffer.compare(prefix, from) < 0 ? from : prefix,
-      to: lowerBound(prefixEnd(prefix), this.bytes('to')),
+      to: minUpperBound(prefixEnd(prefix), this.bytes('to')),
     };
   }
 
@@ -140,7 +140,7 @@ export class Query {
 }
 
 /** Returns the smaller of two upper bounds. An empty bound means unbounded. */
-function lowerBound(a: Uint8Array, b: Uint8Array | undefined): Uint8Array {
+function minUpperBound(a: Uint8Array, b: Uint8Array | undefined): Uint8Array {
   if (b === undefined || b.length === 0) return a;
   if (a.length === 0) return b;
   return Buffer.compare(a, b) < 0 ? a : b;

@@ -12,7 +12,7 @@ import {
 import type { Call } from './call.js';
 import { type Mutation, readMutation, send, type Success } from './mutations.js';
 import { percentDecode, type Query } from './query.js';
-import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
+import { type HttpResponse, httpErrorResponse, jsonResponse } from './respond.js';
 
 export class QueueCall {
   readonly keys: QueueKeys;
@@ -47,15 +47,15 @@ export class QueueCall {
    * Reads jobs, by default the job named in the path.
    * @throws KvdError KVD_LEVEL_TOO_LOW if the cluster version does not support job dispatch
    */
-  async ask(asked: Partial<JobsRequest> = {}): Promise<JobsPage> {
+  async ask(overrides: Partial<JobsRequest> = {}): Promise<JobsPage> {
     const { call, keys, id } = this;
-    const plain = { of: 'one', name: id, after: 0, limit: 0, consistency: 'linearizable' } as const;
+    const defaults = { of: 'one', name: id, after: 0, limit: 0, consistency: 'linearizable' } as const;
     const request = {
       type: 'jobs',
       queue: keys.queue,
       timeoutMs: call.timeoutMs,
-      ...plain,
-      ...asked,
+      ...defaults,
+      ...overrides,
     } as const;
     return call.read('jobs', request, call.request.socket);
   }
@@ -66,12 +66,12 @@ export class QueueCall {
     json: object,
     thing = '',
     reason?: (given: string) => string,
-  ): Promise<Answer> {
+  ): Promise<HttpResponse> {
     const mutate = readMutation(this.call, reason);
     // Check the cluster version first, because older replicas would not honor the write.
     await this.ask();
     return mutate({ type: 'txn', ...parts }, (result) =>
-      thing === '' || succeeded(result) ? jsonAnswer(200, json) : this.notFound(thing),
+      thing === '' || succeeded(result) ? jsonResponse(200, json) : this.notFound(thing),
     );
   }
 
@@ -92,11 +92,14 @@ export class QueueCall {
     return succeeded(await this.change({ type: 'txn', ...parts }));
   }
 
-  notFound(thing: string): Answer {
-    return errorAnswer('KVD_NOT_FOUND', `there is no ${thing} '${this.id}'`);
+  notFound(thing: string): HttpResponse {
+    return httpErrorResponse('KVD_NOT_FOUND', `there is no ${thing} '${this.id}'`);
   }
 }
 
 const succeeded = (result: Success): boolean => result.type === 'txn' && result.succeeded;
 
-export const textAnswer = (json: string): Answer => ({ ...jsonAnswer(200, {}), body: `${json}\n` });
+export const rawJsonResponse = (json: string): HttpResponse => ({
+  ...jsonResponse(200, {}),
+  body: `${json}\n`,
+});

@@ -24,22 +24,22 @@ import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import { readMutation } from './mutations.js';
 import type { Query } from './query.js';
-import { QueueCall, textAnswer } from './queue-call.js';
-import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
+import { QueueCall, rawJsonResponse } from './queue-call.js';
+import { type HttpResponse, httpErrorResponse, jsonResponse } from './respond.js';
 import { firstPage, followPages, scanOf } from './scan-routes.js';
 import { fail, finish, keepAlive, progress, step, take } from './work-routes.js';
 
 /** Maps the query parameters of jobs and schedules to their options. */
-const TERMS = {
+const JOB_PARAMETERS = {
   attempts: 'attempts',
   backoff_ms: 'backoffMs',
   priority: 'priority',
   attempt_timeout_ms: 'attemptTimeoutMs',
   keep_ms: 'keepMs',
 } as const;
-const ADD = { delay_ms: 'delayMs', start_ms: 'startMs', ...TERMS } as const;
+const ENQUEUE_PARAMETERS = { delay_ms: 'delayMs', start_ms: 'startMs', ...JOB_PARAMETERS } as const;
 
-type Handler = (queue: QueueCall) => Promise<Answer | void>;
+type Handler = (queue: QueueCall) => Promise<HttpResponse | void>;
 
 /** Handlers by method and by the path after the queue name. */
 const QUEUES: Readonly<Record<string, Handler>> = {
@@ -67,14 +67,14 @@ const SCHEDULES: Readonly<Record<string, Handler>> = {
 
 const routeBy =
   (handlers: typeof QUEUES) =>
-  async (call: Call): Promise<Answer | void> => {
+  async (call: Call): Promise<HttpResponse | void> => {
     const queue = new QueueCall(call);
     const method = call.request.method === 'HEAD' ? 'GET' : call.request.method;
     const named = (path: readonly string[]) => handlers[`${method} ${['', ...path].join('/')}`.trim()];
     const handler = named(queue.path) ?? named(['ID', ...queue.path.slice(1)]);
     if (handler !== undefined) return handler(queue);
     const known = Object.keys(handlers).join(', ');
-    return errorAnswer(
+    return httpErrorResponse(
       'KVD_NOT_FOUND',
       `there is no such path; behind the name of a queue there are ${known}`,
     );
@@ -84,13 +84,13 @@ export const queueRoute = routeBy(QUEUES);
 export const scheduleRoute = routeBy(SCHEDULES);
 
 /** With wait_ms, waits until the job has ended. */
-async function getJob(queue: QueueCall): Promise<Answer> {
+async function getJob(queue: QueueCall): Promise<HttpResponse> {
   const waitMs = queue.query('wait_ms').wholeNumber('wait_ms', 1, TIMEOUT_MS_MAX);
   const { jobs, next } = await queue.ask(waitMs === undefined ? {} : { after: 1, timeoutMs: waitMs });
-  if (jobs[0] !== undefined) return textAnswer(jobJson(jobs[0]));
+  if (jobs[0] !== undefined) return rawJsonResponse(jobJson(jobs[0]));
   return next === null
     ? queue.notFound('job')
-    : errorAnswer('KVD_TIMEOUT', `job '${queue.id}' has not ended yet`);
+    : httpErrorResponse('KVD_TIMEOUT', `job '${queue.id}' has not ended yet`);
 }
 
 async function listJobs(queue: QueueCall): Promise<void> {
@@ -124,14 +124,14 @@ async function* pagesOf(
 }
 
 /** The body is the job data: JSON, or else a string. */
-async function addJob(queue: QueueCall): Promise<Answer> {
-  const query = queue.query('id', ...Object.keys(ADD));
+async function addJob(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('id', ...Object.keys(ENQUEUE_PARAMETERS));
   const mutate = readMutation(queue.call);
-  const options = { ...optionsIn(query, ADD), id: query.bytes('id')?.toString() };
+  const options = { ...optionsIn(query, ENQUEUE_PARAMETERS), id: query.bytes('id')?.toString() };
   const job = op.enqueue(queue.keys.queue, (await queue.body()) ?? null, options);
   return mutate({ type: 'txn', compares: [], success: [job], failure: [] }, (result) => {
     const [done] = result.type === 'txn' ? result.results : [];
-    return jsonAnswer(200, done?.type === 'enqueued' ? { id: done.id, added: done.added } : {});
+    return jsonResponse(200, done?.type === 'enqueued' ? { id: done.id, added: done.added } : {});
   });
 }
 
@@ -146,28 +146,28 @@ function optionsIn(query: Query, names: Readonly<Record<string, keyof EnqueueOpt
 }
 
 /** Retries a failed job, with its attempts reset. */
-function retry(queue: QueueCall): Promise<Answer> {
+function retry(queue: QueueCall): Promise<HttpResponse> {
   queue.query();
   return queue.answer(queue.keys.retry(queue.id), { id: queue.id }, 'failed job');
 }
 
-async function retryAll(queue: QueueCall): Promise<Answer> {
+async function retryAll(queue: QueueCall): Promise<HttpResponse> {
   queue.query();
   let retried = 0;
   for await (const jobs of pagesOf(queue, 'failed')) {
     const answers = await Promise.all(jobs.map(({ id }) => queue.commit(queue.keys.retry(id))));
     retried += answers.filter(Boolean).length;
   }
-  return jsonAnswer(200, { retried });
+  return jsonResponse(200, { retried });
 }
 
-function pause(queue: QueueCall, paused: boolean): Promise<Answer> {
+function pause(queue: QueueCall, paused: boolean): Promise<HttpResponse> {
   queue.query();
   return queue.answer(queue.keys.pause(paused), { paused });
 }
 
 /** Sets the rate limit shared by all workers: ?jobs=N&per_ms=N. Without parameters, removes it. */
-function limit(queue: QueueCall): Promise<Answer> {
+function limit(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('jobs', 'per_ms');
   const [jobs, perMs] = ['jobs', 'per_ms'].map((name) => query.wholeNumber(name, 1, Number.MAX_SAFE_INTEGER));
   const wanted = jobs && perMs ? { jobs, perMs } : null;
@@ -177,7 +177,7 @@ function limit(queue: QueueCall): Promise<Answer> {
 }
 
 /** Returns all schedules of the queue in one response. */
-async function listSchedules(queue: QueueCall): Promise<Answer> {
+async function listSchedules(queue: QueueCall): Promise<HttpResponse> {
   const consistency = queue.query('consistency').consistency();
   const valuesOf = async (kind: 'schedule' | 'scheduled'): Promise<ReadonlyMap<string, string>> => {
     const from = Buffer.from(queue.keys.of(kind));
@@ -189,17 +189,25 @@ async function listSchedules(queue: QueueCall): Promise<Answer> {
     return values;
   };
   const [records, data] = await Promise.all([valuesOf('schedule'), valuesOf('scheduled')]);
-  return textAnswer(`[${[...records].map(([id, record]) => scheduleJson(id, record, data.get(id))).join()}]`);
+  return rawJsonResponse(
+    `[${[...records].map(([id, record]) => scheduleJson(id, record, data.get(id))).join()}]`,
+  );
 }
 
 /** ?cron=…[&time_zone=…] or ?every_ms=N. The body is the data of the scheduled jobs. */
-async function putSchedule(queue: QueueCall): Promise<Answer> {
+async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
   const { keys, id } = queue;
-  const query = queue.query('cron', 'time_zone', 'every_ms', ...Object.keys(TERMS));
+  const query = queue.query('cron', 'time_zone', 'every_ms', ...Object.keys(JOB_PARAMETERS));
   const [cron, timeZone] = ['cron', 'time_zone'].map((name) => query.bytes(name)?.toString());
   const timetable = { cron, timeZone, everyMs: query.wholeNumber('every_ms', 1, Number.MAX_SAFE_INTEGER) };
   const data = (await queue.body()) ?? null;
-  const declare = keys.schedule(id, timetable as Timetable, data, optionsIn(query, TERMS), Date.now());
+  const declare = keys.schedule(
+    id,
+    timetable as Timetable,
+    data,
+    optionsIn(query, JOB_PARAMETERS),
+    Date.now(),
+  );
   const key = Buffer.from(keys.of('schedule', id));
   const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
   const stored = entry === null ? undefined : Buffer.from(entry.value).toString();

@@ -4,7 +4,7 @@
  */
 import type { Duplex } from 'node:stream';
 import type { ErrorCode } from '@kvd/protocol';
-import { errorAnswer } from './respond.js';
+import { httpErrorResponse } from './respond.js';
 
 /**
  * `phrase` is the reason phrase after the status code. Many WebSocket clients show no other part of such a response.
@@ -31,7 +31,7 @@ export function badHttp({ code = '' }: NodeJS.ErrnoException): Refusal {
 }
 
 export function refuse(socket: Duplex, [status, phrase, code, message]: Refusal): void {
-  const body = String(errorAnswer(code, message).body);
+  const body = String(httpErrorResponse(code, message).body);
   const head = [`HTTP/1.1 ${status} ${phrase}`, 'Content-Type: application/json'];
   socket.end(
     [...head, `Content-Length: ${Buffer.byteLength(body)}`, 'Connection: close', '', body].join('\r\n'),

@@ -14,7 +14,7 @@ import { ERRORS, type ErrorCode, KvdError, MESSAGE_TEXT_BYTES_MAX } from '@kvd/p
 const LINGER_MS = 1_000;
 const LINGER_BYTES_MAX = 8 * 1024 * 1024;
 /** A client that does not read its response is disconnected after this time. */
-export const STALLED_ANSWER_MS = 30_000;
+export const STALLED_RESPONSE_MS = 30_000;
 
 /** The headers of every response. An intermediate cache would make reads stale. */
 export const COMMON_HEADERS = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' };
@@ -28,13 +28,13 @@ export const EVENT_STREAM_HEADERS = {
 
 type Headers = Readonly<Record<string, string>>;
 
-export interface Answer {
+export interface HttpResponse {
   readonly status: number;
   readonly headers: Headers;
   readonly body: Uint8Array | string;
 }
 
-export function jsonAnswer(status: number, body: object, headers: Headers = {}): Answer {
+export function jsonResponse(status: number, body: object, headers: Headers = {}): HttpResponse {
   return {
     status,
     headers: { 'Content-Type': 'application/json', ...headers },
@@ -42,13 +42,13 @@ export function jsonAnswer(status: number, body: object, headers: Headers = {}):
   };
 }
 
-export const OK: Answer = jsonAnswer(200, { status: 'ok' });
+export const OK: HttpResponse = jsonResponse(200, { status: 'ok' });
 
 /** Builds the response for an error code, with the matching HTTP status. */
-export function errorAnswer(code: ErrorCode, message: string, headers: Headers = {}): Answer {
+export function httpErrorResponse(code: ErrorCode, message: string, headers: Headers = {}): HttpResponse {
   const status = ERRORS[code].httpStatus;
   const retry: Record<string, string> = status === 429 || status === 503 ? { 'Retry-After': '1' } : {};
-  return jsonAnswer(
+  return jsonResponse(
     status,
     { code, message: message.slice(0, MESSAGE_TEXT_BYTES_MAX) },
     { ...retry, ...headers },
@@ -56,12 +56,12 @@ export function errorAnswer(code: ErrorCode, message: string, headers: Headers =
 }
 
 /** Converts an exception thrown by a handler to a response. */
-export function answerTo(error: unknown): Answer {
-  if (error instanceof KvdError) return errorAnswer(error.code, error.message);
-  return errorAnswer('KVD_INTERNAL', 'internal error: see the log of this replica');
+export function exceptionResponse(error: unknown): HttpResponse {
+  if (error instanceof KvdError) return httpErrorResponse(error.code, error.message);
+  return httpErrorResponse('KVD_INTERNAL', 'internal error: see the log of this replica');
 }
 
-export function sendAnswer(request: IncomingMessage, response: ServerResponse, answer: Answer): void {
+export function sendResponse(request: IncomingMessage, response: ServerResponse, answer: HttpResponse): void {
   if (response.destroyed || response.headersSent) {
     // An HTTP/1.0 client would mistake an orderly close for the end of the response, so reset the connection. TLS
     // distinguishes the two, and its sockets cannot be reset.
@@ -108,6 +108,6 @@ function endAfterLinger(request: IncomingMessage, response: ServerResponse): voi
 /** Disconnects a client that does not read the rest of its response. */
 export function dropWhenStalled(response: ServerResponse): void {
   if (response.writableLength === 0) return;
-  const timer = setTimeout(() => response.destroy(), STALLED_ANSWER_MS);
+  const timer = setTimeout(() => response.destroy(), STALLED_RESPONSE_MS);
   response.once('close', () => clearTimeout(timer));
 }

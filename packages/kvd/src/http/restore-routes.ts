@@ -22,15 +22,15 @@ import {
   type ScanPage,
   type ScanRequest,
 } from '@kvd/protocol';
-import { type Call, mustBe } from './call.js';
+import { type Call, expectResponse } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import { readMutation, type Success } from './mutations.js';
 import { revisionAt } from './history-routes.js';
 import { bad, idempotencyKeyOf, type KeyRange } from './query.js';
-import { type Answer, errorAnswer, jsonAnswer, OK } from './respond.js';
+import { type HttpResponse, httpErrorResponse, jsonResponse, OK } from './respond.js';
 import { firstPage, followPages, scanOf } from './scan-routes.js';
 
-interface Asked {
+interface RestoreParams {
   readonly range: KeyRange;
   readonly revision: Revision;
   /** Keys that were modified after this revision are not overwritten. 0 means the current revision. */
@@ -39,15 +39,15 @@ interface Asked {
   readonly parts: boolean;
 }
 
-export async function restore(call: Call): Promise<Answer | void> {
-  const asked = await readAsked(call);
-  const { read, since } = await open(call, asked);
-  return asked.plan
+export async function restore(call: Call): Promise<HttpResponse | void> {
+  const params = await readParams(call);
+  const { read, since } = await open(call, params);
+  return params.plan
     ? sendJsonLines(call, since, () => linesOf(read(), since))
-    : change(call, asked, since, read());
+    : change(call, params, since, read());
 }
 
-async function readAsked(call: Call): Promise<Asked> {
+async function readParams(call: Call): Promise<RestoreParams> {
   const fields = await call.fields();
   const flag = (name: string): boolean => {
     const value = fields.take(name) ?? false;
@@ -60,9 +60,9 @@ async function readAsked(call: Call): Promise<Asked> {
   const revision = typeof at === 'string' ? await revisionAt(call, at) : fields.wholeNumber('revision');
   if (revision === 0) refuseAt('revision', 'must be 1 or more');
   const ifUnchangedSince = fields.has('ifUnchangedSince') ? fields.wholeNumber('ifUnchangedSince') : 0;
-  const asked = { range, revision, ifUnchangedSince, plan: flag('plan'), parts: flag('parts') };
+  const params = { range, revision, ifUnchangedSince, plan: flag('plan'), parts: flag('parts') };
   fields.end('key or prefix, revision or at, ifUnchangedSince, plan, parts');
-  return asked;
+  return params;
 }
 
 function rangeOf(fields: JsonObject): KeyRange {
@@ -79,7 +79,7 @@ function rangeOf(fields: JsonObject): KeyRange {
 /** Reads the first page at each of the two revisions, which verifies that both are readable. */
 async function open(
   call: Call,
-  { range, revision, ifUnchangedSince }: Asked,
+  { range, revision, ifUnchangedSince }: RestoreParams,
 ): Promise<{ readonly read: () => RestoreSource; readonly since: Revision }> {
   const scanAt = (at: Revision): ScanRequest => scanOf(call, { ...range, revision: at });
   const past = await firstPage(call, scanAt(revision));
@@ -95,7 +95,7 @@ async function open(
     });
     // The token may not attach keys to another token's lease.
     if (response.type === 'error' && response.code === 'KVD_FORBIDDEN') return false;
-    return mustBe(response, 'leases').leases.length > 0;
+    return expectResponse(response, 'leases').leases.length > 0;
   };
   const read = (): RestoreSource => ({
     past: entriesOf(followPages(call, scanAt(revision), past)),
@@ -145,17 +145,17 @@ async function* linesOf(source: RestoreSource, since: Revision): AsyncGenerator<
 
 async function change(
   call: Call,
-  { range, revision: wanted, parts, ifUnchangedSince }: Asked,
+  { range, revision: wanted, parts, ifUnchangedSince }: RestoreParams,
   since: Revision,
   source: RestoreSource,
-): Promise<Answer> {
+): Promise<HttpResponse> {
   // Without ifUnchangedSince, a retry would compute a different plan, and therefore a different transaction.
   if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0))
     throw bad('an Idempotency-Key needs ifUnchangedSince, and goes without parts');
   const mutate = readMutation(call, (given) => given || restoreReason(wanted));
-  const refusal = async (): Promise<Answer | null> => {
+  const refusal = async (): Promise<HttpResponse | null> => {
     const changed = await changedSince(since, keysChanged(call, range, since));
-    return changed === null ? null : errorAnswer('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
+    return changed === null ? null : httpErrorResponse('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
   };
   const early = ifUnchangedSince === 0 ? null : await refusal();
   if (early !== null) return early;
@@ -163,28 +163,28 @@ async function change(
   let transactions = 0;
   let revision = since;
   let isChanged = false;
-  const tell = (result: Success): Answer => {
+  const render = (result: Success): HttpResponse => {
     if (result.type !== 'txn' || !result.succeeded) {
       isChanged = true;
-      return errorAnswer('KVD_CONDITION_FALSE', CHANGED);
+      return httpErrorResponse('KVD_CONDITION_FALSE', CHANGED);
     }
     ({ revision } = result);
     return OK;
   };
   for await (const { txn } of restoreParts(source, counts, parts)) {
-    let answer = await mutate({ type: 'txn', ...txn }, tell);
+    let answer = await mutate({ type: 'txn', ...txn }, render);
     if (isChanged) answer = (await refusal()) ?? answer;
     if (answer.status !== 200) return transactions === 0 ? answer : afterParts(answer, transactions);
     transactions += 1;
   }
-  return jsonAnswer(200, { revision, ...restoreCountsJson(counts), ...(parts && { transactions }) });
+  return jsonResponse(200, { revision, ...restoreCountsJson(counts), ...(parts && { transactions }) });
 }
 
 const CHANGED = 'one of the keys was changed since the plan was made; this transaction did nothing';
 
-function afterParts(answer: Answer, transactions: number): Answer {
+function afterParts(answer: HttpResponse, transactions: number): HttpResponse {
   const { code, message } = JSON.parse(answer.body.toString()) as { code: 'KVD_INTERNAL'; message: string };
-  return errorAnswer(
+  return httpErrorResponse(
     code,
     `${message}; ${transactions} transactions were done before: send the request again for the rest`,
   );

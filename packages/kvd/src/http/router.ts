@@ -9,7 +9,7 @@ import {
   BACKUP,
   type ErrorCode,
   KvdError,
-  type Need,
+  type RequiredPermission,
   NO_TOKEN,
   NOTHING,
   ofJournal,
@@ -22,17 +22,17 @@ import type { ReplicaApi } from '@kvd/replica';
 import type { Chaos } from '../chaos.js';
 import type { PastHour } from '../live/past-hour.js';
 import type { Requesters } from '../requests/requesters.js';
-import type { Door } from '../rights/door.js';
+import type { Authorizer } from '../rights/authorizer.js';
 import { mayJoin, tokenOf } from '../rights/identity.js';
 import type { ReadLog } from '../rights/read-log.js';
 import {
-  chaosAnswer,
-  type DaemonFacts,
-  littleMetrics,
-  littleStatus,
-  liveAnswer,
-  metricsAnswer,
-  readyAnswer,
+  chaosResponse,
+  type DaemonInfo,
+  anonymousMetrics,
+  anonymousStatus,
+  livenessResponse,
+  metricsResponse,
+  readinessResponse,
   setChaos,
   statusJson,
   withoutAdminDetails,
@@ -48,10 +48,10 @@ import { grantLease, keepLeaseAlive, listLeases, revokeLease, showLease } from '
 import type { LiveStreams } from './live-routes.js';
 import type { LocalRoutes } from './local-routes.js';
 import type { LogStreams } from './log-routes.js';
-import { pageAnswer } from './page-routes.js';
+import { pageResponse } from './page-routes.js';
 import { percentDecode, splitKey } from './query.js';
 import { queueRoute, scheduleRoute } from './queue-routes.js';
-import { type Answer, errorAnswer, jsonAnswer, OK, sendAnswer } from './respond.js';
+import { type HttpResponse, httpErrorResponse, jsonResponse, OK, sendResponse } from './respond.js';
 import { restore } from './restore-routes.js';
 import { search } from './search-routes.js';
 import type { SlotRoutes } from './slot-routes.js';
@@ -62,7 +62,7 @@ import type { WatchStreams } from './watch-routes.js';
 export interface HttpTargets {
   readonly replica: Pick<ReplicaApi, 'status' | 'takeTurn' | 'refusalOf'>;
   readonly requesters: Requesters;
-  readonly door: Pick<Door, 'refusalOf'>;
+  readonly door: Pick<Authorizer, 'refusalOf'>;
   /** Whether this replica requires TLS. */
   readonly requiresTls: boolean;
   /** The audit log of reads, or null if it is disabled. */
@@ -77,11 +77,11 @@ export interface HttpTargets {
   readonly local?: LocalRoutes | null;
   readonly chaos: Chaos;
   readonly metrics: { text(): Promise<string> };
-  readonly facts: () => DaemonFacts;
+  readonly facts: () => DaemonInfo;
 }
 
 /** Returns the response, or nothing if it has sent the response itself. */
-type Handler = (call: Call, targets: HttpTargets) => Promise<Answer | void> | Answer | void;
+type Handler = (call: Call, targets: HttpTargets) => Promise<HttpResponse | void> | HttpResponse | void;
 
 interface Route {
   readonly GET?: Handler;
@@ -92,12 +92,12 @@ interface Route {
    * The permissions required for routes that this process serves by itself. Other requests go to the replica, which
    * authorizes them based on their content (RIGHTS.md).
    */
-  readonly needs?: readonly Need[];
+  readonly needs?: readonly RequiredPermission[];
   /**
    * The minimum permissions for a write. The replica authorizes every write that can be parsed. For one that cannot, a
    * client that lacks these gets a permission error instead of the validation error.
    */
-  readonly changeNeeds?: readonly Need[] | ((rawKey: string) => readonly Need[]);
+  readonly changeNeeds?: readonly RequiredPermission[] | ((rawKey: string) => readonly RequiredPermission[]);
   /** The response is endless or costs a snapshot, so HEAD is not supported. */
   readonly isStream?: true;
   /** Whether the path exists on this replica. */
@@ -107,7 +107,7 @@ interface Route {
 }
 
 /** Refuses query parameters. */
-const plain =
+const withoutQuery =
   (handler: Handler): Handler =>
   (call, targets) => {
     call.query();
@@ -115,7 +115,7 @@ const plain =
   };
 
 /** Wraps a read that may specify a point in time. */
-const past =
+const pointInTime =
   (handler: Handler): Handler =>
   async (call, targets) => {
     await findRevisions(call);
@@ -127,20 +127,23 @@ const isLocal = (call: Call, { local }: HttpTargets): boolean => local?.isThereF
 /** A path that ends with a slash matches everything below it. */
 const ROUTES: Readonly<Record<string, Route>> = {
   // These four ignore query parameters, because probes and scrapers add their own.
-  '/livez': { needs: NOTHING, GET: (_, { replica, facts }) => liveAnswer(replica.status(), facts()) },
-  '/readyz': { needs: NOTHING, GET: (_, { replica, facts }) => readyAnswer(replica.status(), facts()) },
-  '/metrics': { needs: ANY_TOKEN, GET: async (_, { metrics }) => metricsAnswer(await metrics.text()) },
+  '/livez': { needs: NOTHING, GET: (_, { replica, facts }) => livenessResponse(replica.status(), facts()) },
+  '/readyz': { needs: NOTHING, GET: (_, { replica, facts }) => readinessResponse(replica.status(), facts()) },
+  '/metrics': { needs: ANY_TOKEN, GET: async (_, { metrics }) => metricsResponse(await metrics.text()) },
   '/v1/status': {
     needs: ANY_TOKEN,
     GET: ({ token }, { replica, facts }) => {
       const status = replica.status();
       const isAdmin = replica.refusalOf(ADMIN, token) === null;
-      return jsonAnswer(200, statusJson(isAdmin ? status : withoutAdminDetails(status), facts()));
+      return jsonResponse(200, statusJson(isAdmin ? status : withoutAdminDetails(status), facts()));
     },
   },
-  '/v1/hour': { needs: ANY_TOKEN, GET: plain(async (_, { hour }) => jsonAnswer(200, await hour.json())) },
+  '/v1/hour': {
+    needs: ANY_TOKEN,
+    GET: withoutQuery(async (_, { hour }) => jsonResponse(200, await hour.json())),
+  },
   '/v1/slots': { needs: ADMIN, GET: (call, { slots }) => slots.serve(call) },
-  '/v1/live': { needs: ADMIN, isStream: true, GET: plain((call, { live }) => live.serve(call)) },
+  '/v1/live': { needs: ADMIN, isStream: true, GET: withoutQuery((call, { live }) => live.serve(call)) },
   '/v1/snapshot': {
     needs: BACKUP,
     isStream: true,
@@ -172,10 +175,10 @@ const ROUTES: Readonly<Record<string, Route>> = {
   },
   '/v1/chaos': {
     needs: ADMIN,
-    GET: (_, { chaos, replica }) => chaosAnswer(chaos, replica.status()),
-    PUT: plain(async (call, { chaos, replica }) => {
+    GET: (_, { chaos, replica }) => chaosResponse(chaos, replica.status()),
+    PUT: withoutQuery(async (call, { chaos, replica }) => {
       await setChaos(chaos, call);
-      return chaosAnswer(chaos, replica.status());
+      return chaosResponse(chaos, replica.status());
     }),
   },
   '/v1/chaos/campaign': {
@@ -187,45 +190,50 @@ const ROUTES: Readonly<Record<string, Route>> = {
   },
   '/v1/kv': {
     changeNeeds: SOME_WRITE,
-    GET: past(scan),
+    GET: pointInTime(scan),
     DELETE: deletePrefix,
     hint: 'PUT /v1/kv/KEY stores a value',
   },
   '/v1/kv/': {
     changeNeeds: (key) => [write(percentDecode(key))],
-    GET: past(getKey),
+    GET: pointInTime(getKey),
     PUT: putKey,
     DELETE: deleteKey,
   },
-  '/v1/history': { GET: past(history) },
-  '/v1/folders': { GET: past(folders) },
-  '/v1/search': { GET: past(search) },
+  '/v1/history': { GET: pointInTime(history) },
+  '/v1/folders': { GET: pointInTime(folders) },
+  '/v1/search': { GET: pointInTime(search) },
   '/v1/watch': { isStream: true, GET: (call, { watches, reads }) => watches.serve(call, reads) },
-  '/v1/leases': { changeNeeds: ANY_TOKEN, GET: listLeases, POST: plain(grantLease) },
-  '/v1/leases/': { GET: showLease, DELETE: plain(revokeLease) },
-  '/v1/leases/*/keep-alive': { POST: plain(keepLeaseAlive) },
+  '/v1/leases': { changeNeeds: ANY_TOKEN, GET: listLeases, POST: withoutQuery(grantLease) },
+  '/v1/leases/': { GET: showLease, DELETE: withoutQuery(revokeLease) },
+  '/v1/leases/*/keep-alive': { POST: withoutQuery(keepLeaseAlive) },
   '/v1/journals': { GET: listJournals, hint: 'POST /v1/journals/NAME adds an entry' },
   '/v1/journals/': {
     changeNeeds: (name) => [ofJournal('write', percentDecode(name).toString())],
     GET: (call, { watches }) => readEntries(call, watches),
-    POST: plain(appendEntry),
+    POST: withoutQuery(appendEntry),
   },
-  '/v1/queues/': { changeNeeds: SOME_WRITE, GET: queueRoute, POST: queueRoute, DELETE: plain(queueRoute) },
+  '/v1/queues/': {
+    changeNeeds: SOME_WRITE,
+    GET: queueRoute,
+    POST: queueRoute,
+    DELETE: withoutQuery(queueRoute),
+  },
   '/v1/schedules/': {
     changeNeeds: SOME_WRITE,
     GET: scheduleRoute,
     PUT: scheduleRoute,
-    DELETE: plain(scheduleRoute),
+    DELETE: withoutQuery(scheduleRoute),
   },
-  '/v1/txn': { POST: plain(postTxn) },
-  '/v1/outcome': { POST: plain(postOutcome) },
-  '/v1/compact': { changeNeeds: ADMIN, POST: plain(postCompact) },
-  '/v1/restore': { POST: plain(restore) },
-  '/v1/members': { changeNeeds: ADMIN, GET: plain(members), POST: plain(members) },
+  '/v1/txn': { POST: withoutQuery(postTxn) },
+  '/v1/outcome': { POST: withoutQuery(postOutcome) },
+  '/v1/compact': { changeNeeds: ADMIN, POST: withoutQuery(postCompact) },
+  '/v1/restore': { POST: withoutQuery(restore) },
+  '/v1/members': { changeNeeds: ADMIN, GET: withoutQuery(members), POST: withoutQuery(members) },
   '/v1/auth': {
     changeNeeds: ADMIN,
     GET: getAuth,
-    POST: plain((call, { replica }) => postAuth(call, replica.status())),
+    POST: withoutQuery((call, { replica }) => postAuth(call, replica.status())),
   },
 };
 
@@ -243,7 +251,7 @@ function find(path: string): readonly [Route | undefined, string] {
 }
 
 /** @param method as in the request, with GET for HEAD */
-function needsOfRoute(method: string, path: string): readonly Need[] {
+function needsOfRoute(method: string, path: string): readonly RequiredPermission[] {
   // Any client may ask whether authentication is enabled.
   if (path === '/v1/auth' && method === 'GET') return NOTHING;
   const [route] = find(path);
@@ -266,18 +274,18 @@ export async function route(
   const path = mark < 0 ? target : target.slice(0, mark);
   const rawQuery = mark < 0 ? '' : target.slice(mark + 1);
   const method = request.method === 'HEAD' ? 'GET' : (request.method ?? '');
-  const page = method === 'GET' ? await pageAnswer(path, request.headers) : null;
-  if (page !== null) return sendAnswer(request, response, page);
+  const page = method === 'GET' ? await pageResponse(path, request.headers) : null;
+  if (page !== null) return sendResponse(request, response, page);
   const token = tokenOf(request);
   const needs = needsOfRoute(method, path);
   const refusal = await shared.door.refusalOf(needs, token);
   if (refusal !== null) {
     // Prometheus would report a replica that rejects its token as down.
     const isScrape = path === '/metrics' && 'x-prometheus-scrape-timeout-seconds' in request.headers;
-    const little =
-      method === 'GET' && (token === NO_TOKEN || isScrape) ? littleAnswer(shared, path, request) : null;
-    if (little === null) throw new KvdError(refusal.code, refusal.message);
-    return sendAnswer(request, response, little);
+    const anonymous =
+      method === 'GET' && (token === NO_TOKEN || isScrape) ? anonymousResponse(shared, path, request) : null;
+    if (anonymous === null) throw new KvdError(refusal.code, refusal.message);
+    return sendResponse(request, response, anonymous);
   }
   const [found, tail] = find(path);
   const wait = found?.needs !== undefined ? shared.replica.takeTurn(token) : null;
@@ -306,11 +314,11 @@ export async function route(
   } catch (error) {
     const { changeNeeds = NOTHING } = chosen;
     if (method === 'GET' || !(error instanceof KvdError && BAD_REQUESTS.includes(error.code))) throw error;
-    const lack = await shared.door.refusalOf(
+    const denial = await shared.door.refusalOf(
       typeof changeNeeds === 'function' ? changeNeeds(call.rawKey) : changeNeeds,
       token,
     );
-    throw lack?.code === 'KVD_FORBIDDEN' ? new KvdError(lack.code, lack.message) : error;
+    throw denial?.code === 'KVD_FORBIDDEN' ? new KvdError(denial.code, denial.message) : error;
   }
 }
 
@@ -318,13 +326,13 @@ const BAD_REQUESTS: readonly ErrorCode[] = ['KVD_BAD_REQUEST', 'KVD_TOO_LARGE'];
 const METHODS = ['GET', 'PUT', 'POST', 'DELETE'];
 
 /** The reduced response for a client without a token, or null if the path has none. */
-function littleAnswer(
+function anonymousResponse(
   { replica, requiresTls }: HttpTargets,
   path: string,
   request: IncomingMessage,
-): Answer | null {
-  if (path === '/v1/status') return littleStatus(replica.status(), mayJoin(request, requiresTls));
-  return path === '/metrics' ? littleMetrics(replica.status()) : null;
+): HttpResponse | null {
+  if (path === '/v1/status') return anonymousStatus(replica.status(), mayJoin(request, requiresTls));
+  return path === '/metrics' ? anonymousMetrics(replica.status()) : null;
 }
 
 /**
@@ -335,13 +343,17 @@ function originForm(target: string): string {
   return target.replace(/^https?:\/\/[^/?]*/i, '');
 }
 
-function notAllowed(method: string, route: Route): Answer {
-  const there = METHODS.filter((each) => route[each as 'GET'] !== undefined);
-  const allow = there
+function notAllowed(method: string, route: Route): HttpResponse {
+  const allowed = METHODS.filter((each) => route[each as 'GET'] !== undefined);
+  const allow = allowed
     .flatMap((each) => (each === 'GET' && !route.isStream ? ['GET', 'HEAD'] : [each]))
     .join(', ');
   const hint = route.hint === undefined ? '' : `; ${route.hint}`;
-  return errorAnswer('KVD_METHOD_NOT_ALLOWED', `${method} is not allowed here; allowed: ${allow}${hint}`, {
-    Allow: allow,
-  });
+  return httpErrorResponse(
+    'KVD_METHOD_NOT_ALLOWED',
+    `${method} is not allowed here; allowed: ${allow}${hint}`,
+    {
+      Allow: allow,
+    },
+  );
 }

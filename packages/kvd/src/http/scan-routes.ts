@@ -9,12 +9,12 @@ import { asBuffer, PLAIN_SCAN } from '@kvd/store';
 import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import { bad, type Query } from './query.js';
-import { type Answer, jsonAnswer } from './respond.js';
+import { type HttpResponse, jsonResponse } from './respond.js';
 
 /** With dozens of clients scanning, larger pages would create more garbage than a leader can collect. */
 const PAGE_ENTRIES = 1024;
 
-export async function scan(call: Call): Promise<Answer | void> {
+export async function scan(call: Call): Promise<HttpResponse | void> {
   const query = call.query(
     'prefix',
     'from',
@@ -27,7 +27,7 @@ export async function scan(call: Call): Promise<Answer | void> {
     'revision',
   );
   const first = scanOf(call, {
-    ...askedIn(query),
+    ...rangeParamsOf(query),
     limit: query.limit(),
     keysOnly: query.flag('keys_only'),
     countOnly: query.flag('count_only'),
@@ -38,7 +38,7 @@ export async function scan(call: Call): Promise<Answer | void> {
   if (!first.countOnly) return sendJsonLines(call, page.revision, () => linesOf(pages(), first.keysOnly));
   let count = 0;
   for await (const each of pages()) count += each.count;
-  return jsonAnswer(200, { count }, { 'Kvd-Revision': String(page.revision) });
+  return jsonResponse(200, { count }, { 'Kvd-Revision': String(page.revision) });
 }
 
 /** Builds a scan request. It is linearizable and covers all keys, unless `given` overrides that. */
@@ -47,7 +47,7 @@ export function scanOf({ timeoutMs }: Call, given: Partial<ScanRequest>): ScanRe
 }
 
 /** Parses the parameters that all range queries accept. */
-export function askedIn(query: Query): Partial<ScanRequest> {
+export function rangeParamsOf(query: Query): Partial<ScanRequest> {
   return { consistency: query.consistency(), ...query.range(), revision: query.revision() };
 }
 
@@ -96,7 +96,7 @@ function* jsonOf(entries: ScanPage['entries'], keysOnly: boolean): Generator<obj
  * Reads a further page at the revision of the first. Tries a local read first: this replica usually has that revision,
  * which saves a round trip to the leader per page.
  */
-export async function readOn(call: Call, scan: ScanRequest): Promise<ScanPage> {
+export async function readNextPage(call: Call, scan: ScanRequest): Promise<ScanPage> {
   const here = await call.requester.request({ ...scan, consistency: 'stale' });
   return here.type === 'page' ? here : call.read('page', scan);
 }
@@ -112,9 +112,9 @@ export async function readOn(call: Call, scan: ScanRequest): Promise<ScanPage> {
 const PAGE_MIN = 128;
 const PAGE_MAX = 1024;
 /** The number of lines that are sent together. */
-const PIECE_LINES = 256;
+const CHUNK_LINES = 256;
 
-interface Asked {
+interface FolderListingParams {
   readonly scan: ScanRequest;
   /** The offset in a key at which the names in the folder begin. */
   readonly start: number;
@@ -136,11 +136,11 @@ export async function folders(call: Call): Promise<void> {
   );
   const delimiter = query.bytes('delimiter') ?? Buffer.from('/');
   if (delimiter.length === 0) throw bad('the delimiter is empty');
-  const scan = scanOf(call, { ...askedIn(query), limit: PAGE_MIN, keysOnly: !query.flag('details') });
+  const scan = scanOf(call, { ...rangeParamsOf(query), limit: PAGE_MIN, keysOnly: !query.flag('details') });
   const limit = query.limit() || Number.POSITIVE_INFINITY;
-  const asked = { scan, start: query.bytes('prefix')?.length ?? 0, delimiter, limit };
+  const params = { scan, start: query.bytes('prefix')?.length ?? 0, delimiter, limit };
   const page = await call.read('page', scan);
-  await sendJsonLines(call, page.revision, () => folderLines(call, asked, page));
+  await sendJsonLines(call, page.revision, () => folderLines(call, params, page));
 }
 
 /**
@@ -148,7 +148,7 @@ export async function folders(call: Call): Promise<void> {
  */
 async function* folderLines(
   call: Call,
-  { scan, start, delimiter, limit }: Asked,
+  { scan, start, delimiter, limit }: FolderListingParams,
   firstPage: ScanPage,
 ): AsyncGenerator<Iterable<object>> {
   let page = firstPage;
@@ -179,14 +179,14 @@ async function* folderLines(
       }
     }
     const isLast = page.next === null || (hasFolder && isBeyond(after, scan));
-    if (isLast || lines.length >= PIECE_LINES) {
+    if (isLast || lines.length >= CHUNK_LINES) {
       yield lines;
       lines = [];
     }
     if (page.next === null || isLast) return;
     size = found > 1 ? Math.min(size * 2, PAGE_MAX) : PAGE_MIN;
     const from = Buffer.compare(page.next, after) < 0 ? after : page.next;
-    page = await readOn(call, { ...scan, from, limit: size, revision: page.revision });
+    page = await readNextPage(call, { ...scan, from, limit: size, revision: page.revision });
   }
 }
 

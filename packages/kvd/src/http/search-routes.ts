@@ -10,14 +10,14 @@ import {
   refuseAt,
   type ScanPage,
   type ScanRequest,
-  type Sieve,
+  type ScanPrefilter,
 } from '@kvd/protocol';
 import { asBuffer } from '@kvd/store';
 import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import { bad } from './query.js';
-import { askedIn, firstPage, readOn, scanOf } from './scan-routes.js';
-import { turnOfLongAnswers } from './turns.js';
+import { rangeParamsOf, firstPage, readNextPage, scanOf } from './scan-routes.js';
+import { yieldToOtherStreams } from './stream-scheduler.js';
 
 /** Keys per page. The replica does nothing else while it builds a page. */
 const PAGE_ENTRIES = 1024;
@@ -30,26 +30,26 @@ const IGNORE_CASE_BYTES_MAX = 256;
 const KEYS_MAX = 50_000;
 const BYTES_MAX = 64 * 1024 * 1024;
 
-type Place = 'keys' | 'values' | 'both';
+type SearchScope = 'keys' | 'values' | 'both';
 
-interface Asked {
+interface SearchParams {
   readonly scan: ScanRequest;
   /** All of these must match, in the key or in the value. */
   readonly finds: readonly Find[];
   /** Whether every hit includes an excerpt of its value. */
   readonly showsValues: boolean;
-  readonly place: Place;
+  readonly place: SearchScope;
   /** The maximum number of hits. */
   readonly limit: number;
 }
 
 export async function search(call: Call): Promise<void> {
-  const asked = readSearch(call);
-  const page = await firstPage(call, asked.scan);
-  await sendJsonLines(call, page.revision, () => linesOf(call, asked, page));
+  const params = readSearch(call);
+  const page = await firstPage(call, params.scan);
+  await sendJsonLines(call, page.revision, () => linesOf(call, params, page));
 }
 
-function readSearch(call: Call): Asked {
+function readSearch(call: Call): SearchParams {
   const query = call.query(
     'text',
     'words',
@@ -69,13 +69,13 @@ function readSearch(call: Call): Asked {
   const place = query.text('in') ?? 'both';
   if (place !== 'keys' && place !== 'values' && place !== 'both')
     refuseAt('in', 'must be keys, values or both');
-  const scan = scanOf(call, { ...askedIn(query), limit: PAGE_ENTRIES, keysOnly: place === 'keys' });
+  const scan = scanOf(call, { ...rangeParamsOf(query), limit: PAGE_ENTRIES, keysOnly: place === 'keys' });
   const isWords = query.flag('words');
   // The longest word is the most selective, so it is matched first.
   const texts = isWords ? wordsIn(text).sort((a, b) => b.length - a.length) : [text];
   const findLongest = finderOf(texts[0] ?? text, ignoresCase);
   const finds = [findLongest, ...texts.slice(1).map((each) => finderOf(each, ignoresCase))];
-  const sieve: Sieve = {
+  const sieve: ScanPrefilter = {
     inKeys: place !== 'values',
     inValues: place !== 'keys',
     finds: (bytes, start) => findLongest(bytes, start) !== null,
@@ -84,12 +84,12 @@ function readSearch(call: Call): Asked {
   return { scan: { ...scan, sieve }, finds, showsValues, place, limit: query.limit() || DEFAULT_LIMIT };
 }
 
-const BLANK = 32;
+const SPACE = 32;
 
 function wordsIn(text: Uint8Array): Uint8Array[] {
   const words: Uint8Array[] = [];
   for (let start = 0; start < text.length; ) {
-    const blank = text.indexOf(BLANK, start);
+    const blank = text.indexOf(SPACE, start);
     const end = blank < 0 ? text.length : blank;
     if (end > start) words.push(text.subarray(start, end));
     start = end + 1;
@@ -99,8 +99,12 @@ function wordsIn(text: Uint8Array): Uint8Array[] {
 }
 
 /** Yields the hits. Unless the end was reached, the last line has the key to continue from. */
-async function* linesOf(call: Call, asked: Asked, firstOne: ScanPage): AsyncGenerator<Iterable<object>> {
-  const { scan, limit } = asked;
+async function* linesOf(
+  call: Call,
+  params: SearchParams,
+  firstOne: ScanPage,
+): AsyncGenerator<Iterable<object>> {
+  const { scan, limit } = params;
   let page = firstOne;
   let { from } = scan;
   let left = limit;
@@ -110,31 +114,31 @@ async function* linesOf(call: Call, asked: Asked, firstOne: ScanPage): AsyncGene
     const hits: object[] = [];
     for (const [i, entry] of page.entries.entries()) {
       bytes += entry.key.length + entry.value.length;
-      const hit = hitIn(entry, asked);
+      const hit = hitIn(entry, params);
       if (hit === null) continue;
       hits.push(hit);
       left -= 1;
       if (left > 0) continue;
-      const more = page.entries.slice(i + 1).find((each) => hitIn(each, asked) !== null);
+      const more = page.entries.slice(i + 1).find((each) => hitIn(each, params) !== null);
       const next = more?.key ?? page.next;
       if (next === null) return yield hits;
       const before = { ...scan, from, to: next, revision: page.revision, countOnly: true, limit: 0 };
-      const { count } = more === undefined ? page : await readOn(call, before);
-      return yield [...hits, goOnFrom(next, keys + count)];
+      const { count } = more === undefined ? page : await readNextPage(call, before);
+      return yield [...hits, continuationLine(next, keys + count)];
     }
     keys += page.count;
     if (page.next === null) return yield hits;
-    if (keys >= KEYS_MAX || bytes >= BYTES_MAX) return yield [...hits, goOnFrom(page.next, keys)];
+    if (keys >= KEYS_MAX || bytes >= BYTES_MAX) return yield [...hits, continuationLine(page.next, keys)];
     yield hits;
-    await turnOfLongAnswers();
+    await yieldToOtherStreams();
     if (call.response.destroyed) return;
     from = page.next;
-    page = await readOn(call, { ...scan, from, revision: page.revision });
+    page = await readNextPage(call, { ...scan, from, revision: page.revision });
   }
 }
 
 /** `keys` is the number of keys examined. */
-function goOnFrom(next: Uint8Array, keys: number): object {
+function continuationLine(next: Uint8Array, keys: number): object {
   return { more: true, keys, ...bytesField('next', next) };
 }
 
@@ -142,7 +146,7 @@ function goOnFrom(next: Uint8Array, keys: number): object {
  * Returns the entry without its value, plus an excerpt around the match if that is in the value. Returns null if the
  * entry does not match.
  */
-function hitIn(entry: Entry, { place, finds, showsValues }: Asked): object | null {
+function hitIn(entry: Entry, { place, finds, showsValues }: SearchParams): object | null {
   const inValue = place === 'keys' ? [] : finds.map((find) => find(entry.value));
   const isHit = finds.every(
     (find, i) => (inValue[i] ?? null) !== null || (place !== 'values' && find(entry.key) !== null),
@@ -200,12 +204,12 @@ const EXCERPT_BYTES = 200;
 /** Extracts an excerpt around the match without splitting a UTF-8 character. */
 function excerptOf(bytes: Uint8Array, { start, end }: Hit): Uint8Array {
   let from = Math.max(0, start - BEFORE_BYTES);
-  while (from < start && isInCharacter(bytes[from])) from += 1;
+  while (from < start && isContinuationByte(bytes[from])) from += 1;
   let to = Math.min(bytes.length, Math.max(end, from + EXCERPT_BYTES));
-  while (to > end && isInCharacter(bytes[to])) to -= 1;
+  while (to > end && isContinuationByte(bytes[to])) to -= 1;
   return bytes.subarray(from, to);
 }
 
-function isInCharacter(byte = 0): boolean {
+function isContinuationByte(byte = 0): boolean {
   return (byte & 0xc0) === 0x80;
 }

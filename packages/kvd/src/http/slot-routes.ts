@@ -4,8 +4,8 @@
  */
 import { bytesField, type JsonFields, KvdError, noteJson, parseOperationId, rangeOfKey } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
-import { onOneClock } from '../live/one-clock.js';
-import type { SlotInquiry, Told } from '../live/slot-inquiry.js';
+import { alignTimelines } from '../live/align-timelines.js';
+import type { SlotTimesCollector, SlotTimesReport } from '../live/slot-times-collector.js';
 import type { SlotReader } from '../live/slot-reader.js';
 import type { SlotTimes } from '../live/slot-times.js';
 import type { Call } from './call.js';
@@ -16,12 +16,12 @@ const LAST = 50;
 const LAST_MAX = 500;
 /** The number of commands shown per slot when several slots are listed. */
 const COMMANDS_SHOWN = 16;
-const KNOWN = ['last', 'slot', 'revision', 'key', 'operation'];
+const PARAMETERS = ['last', 'slot', 'revision', 'key', 'operation'];
 
 interface SlotSources {
   readonly status: () => ReplicaStatus;
   readonly times: SlotTimes;
-  readonly inquiry: SlotInquiry;
+  readonly inquiry: SlotTimesCollector;
   readonly reader: SlotReader;
 }
 
@@ -29,9 +29,9 @@ export class SlotRoutes {
   constructor(private readonly sources: SlotSources) {}
 
   async serve(call: Call): Promise<void> {
-    const query = call.query(...KNOWN);
-    if (KNOWN.filter((name) => query.bytes(name) !== undefined).length > 1)
-      throw bad(`only one of ${KNOWN.join(', ')} can be given`);
+    const query = call.query(...PARAMETERS);
+    if (PARAMETERS.filter((name) => query.bytes(name) !== undefined).length > 1)
+      throw bad(`only one of ${PARAMETERS.join(', ')} can be given`);
     const lines = await this.#find(call, query);
     await sendJsonLines(call, null, () => [lines]);
   }
@@ -70,12 +70,12 @@ export class SlotRoutes {
     const answers = await inquiry.timesOf(slots);
     const commandsMax = slots.length === 1 ? Number.POSITIVE_INFINITY : COMMANDS_SHOWN;
     const contents = await reader.read(from, through, commandsMax);
-    const asked = slots.map((slot) => ({ slot, ballot: ballotOf(contents.get(slot)) }));
-    const told = await onOneClock(asked, answers);
+    const queries = slots.map((slot) => ({ slot, ballot: ballotOf(contents.get(slot)) }));
+    const aligned = await alignTimelines(queries, answers);
     return slots.map((slot, index) => ({
       ...(contents.get(slot) ?? { slot, ballot: null, value: null, commands: [], bytes: null }),
       revision: revision ?? times.revisionMadeIn(slot),
-      replicas: told.map((replica) => timesIn(replica, index)),
+      replicas: aligned.map((replica) => timesIn(replica, index)),
     }));
   }
 }
@@ -84,10 +84,17 @@ function ballotOf(content: JsonFields | undefined): string | null {
   return typeof content?.ballot === 'string' ? content.ballot : null;
 }
 
-const NOWHERE = { arrived: null, proposed: null, accepted: null, durable: null, chosen: null, applied: null };
+const NO_TIMES = {
+  arrived: null,
+  proposed: null,
+  accepted: null,
+  durable: null,
+  chosen: null,
+  applied: null,
+};
 
-function timesIn({ id, times }: Told, index: number): JsonFields {
-  return times === null ? { id, ...NOWHERE, silent: true } : { id, ...(times[index] ?? NOWHERE) };
+function timesIn({ id, times }: SlotTimesReport, index: number): JsonFields {
+  return times === null ? { id, ...NO_TIMES, silent: true } : { id, ...(times[index] ?? NO_TIMES) };
 }
 
 /**

@@ -14,9 +14,9 @@ import type { ReplicaStatus } from '@kvd/replica';
 import { asPromise, BackupWriter, type KvState, PLAIN_SCAN, type StateSnapshot } from '@kvd/store';
 import { messageOf } from '../basics.js';
 import type { Requester } from '../requests/requester.js';
-import { type Call, mustBe } from './call.js';
+import { type Call, expectResponse } from './call.js';
 import { drained } from './json-lines.js';
-import { ONLY_LOOK } from './member-routes.js';
+import { LIST_MEMBERS } from './member-routes.js';
 import { COMMON_HEADERS } from './respond.js';
 
 /** Each open snapshot keeps LevelDB from discarding older data, and takes time on the only thread. */
@@ -27,10 +27,10 @@ const PART_BYTES = 128 * 1024;
 const POLL_MS = 10;
 
 /** A read of negligible cost. It is rejected if the state may be corrupt. */
-export const NEXT_TO_NOTHING: ScanRequest = { ...PLAIN_SCAN, limit: 1, keysOnly: true };
+export const MINIMAL_READ: ScanRequest = { ...PLAIN_SCAN, limit: 1, keysOnly: true };
 
 /** @throws KvdError KVD_UNAVAILABLE if this replica has no state */
-export function mustHave<State>(state: State | null): State {
+export function requireState<State>(state: State | null): State {
   if (state === null) throw new KvdError('KVD_UNAVAILABLE', 'this replica is a witness and keeps no state');
   return state;
 }
@@ -61,7 +61,7 @@ export class SnapshotStreams {
     const consistency = query.consistency();
     const forArchive = query.flag('archive');
     const { response, timeoutMs } = call;
-    const state = mustHave(this.ports.state);
+    const state = requireState(this.ports.state);
     if (this.#open >= SNAPSHOTS_MAX)
       throw new KvdError('KVD_OVERLOADED', `more than ${SNAPSHOTS_MAX} snapshots at once`);
     this.#open += 1;
@@ -70,7 +70,7 @@ export class SnapshotStreams {
     });
     if (consistency === 'linearizable') await this.#catchUp(state, timeoutMs, requester);
     // Like every read, this is rejected while the state may be corrupt.
-    mustBe(await requester.request({ ...NEXT_TO_NOTHING, timeoutMs }), 'page');
+    expectResponse(await requester.request({ ...MINIMAL_READ, timeoutMs }), 'page');
     const backup = await this.#openBackup(state, forArchive);
     try {
       await sendBackup(response, backup);
@@ -85,8 +85,8 @@ export class SnapshotStreams {
    */
   async #catchUp(state: BackupState, timeoutMs: number, requester: Requester): Promise<void> {
     const deadline = performance.now() + timeoutMs;
-    const { report } = mustBe(
-      await requester.request({ type: 'members', timeoutMs, ...ONLY_LOOK }),
+    const { report } = expectResponse(
+      await requester.request({ type: 'members', timeoutMs, ...LIST_MEMBERS }),
       'members',
     );
     while (state.durableThrough < report.chosenThrough) {

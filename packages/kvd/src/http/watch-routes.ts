@@ -23,11 +23,11 @@ import {
   type WatchRequest,
 } from '@kvd/protocol';
 import type { ReplicaApi, WatchSink } from '@kvd/replica';
-import { Shares } from '../basics.js';
+import { CapacityLimiter } from '../basics.js';
 import type { ReadLog } from '../rights/read-log.js';
 import type { Call } from './call.js';
 import { lastEventIdOf } from './query.js';
-import { dropWhenStalled, errorAnswer, EVENT_STREAM_HEADERS, jsonAnswer } from './respond.js';
+import { dropWhenStalled, httpErrorResponse, EVENT_STREAM_HEADERS, jsonResponse } from './respond.js';
 
 /** Each watch counts as an in-flight request. Most of that capacity is left for other requests. */
 const STREAMS_MAX = 512;
@@ -40,13 +40,13 @@ type ProgressMessage = Extract<WatchMessage, { type: 'progress' }>;
 type EndedMessage = Extract<WatchMessage, { type: 'ended' }>;
 
 export class WatchStreams {
-  readonly #open: Shares;
+  readonly #open: CapacityLimiter;
 
   constructor(
     private readonly replica: Pick<ReplicaApi, 'watch' | 'forgetWatches'>,
     streamsMax = STREAMS_MAX,
   ) {
-    this.#open = new Shares(streamsMax);
+    this.#open = new CapacityLimiter(streamsMax);
   }
 
   /**
@@ -101,12 +101,12 @@ class WatchStream implements WatchSink {
   readonly token: TokenId;
 
   readonly #response: ServerResponse;
-  readonly #marksAreEvents: boolean;
+  readonly #sendsProgressEvents: boolean;
 
   constructor(private readonly call: Call) {
     this.token = call.token;
     this.#response = call.response;
-    this.#marksAreEvents = /\btext\/event-stream\b/i.test(call.request.headers.accept ?? '');
+    this.#sendsProgressEvents = /\btext\/event-stream\b/i.test(call.request.headers.accept ?? '');
   }
 
   /** The bytes buffered in the response and in the socket. */
@@ -122,13 +122,13 @@ class WatchStream implements WatchSink {
           ...EVENT_STREAM_HEADERS,
           'Kvd-Revision': String(message.revision),
         });
-        this.#mark(`all events that follow are above revision ${message.revision}`, message.revision);
+        this.#sendProgress(`all events that follow are above revision ${message.revision}`, message.revision);
         return;
       case 'events':
         this.#response.write(eventsText(message));
         return;
       case 'progress':
-        this.#mark(progressText(message), message.revision);
+        this.#sendProgress(progressText(message), message.revision);
         return;
       case 'ended':
         this.#end(message);
@@ -136,16 +136,16 @@ class WatchStream implements WatchSink {
     }
   }
 
-  #mark(text: string, revision: Revision): void {
-    const event = this.#marksAreEvents ? `event: progress\ndata: {"revision":${revision}}\n` : '';
+  #sendProgress(text: string, revision: Revision): void {
+    const event = this.#sendsProgressEvents ? `event: progress\ndata: {"revision":${revision}}\n` : '';
     this.#response.write(`: ${text}\nid: ${revision}\n${event}\n`);
   }
 
   #end({ code, message, resumeRevision }: EndedMessage): void {
     const ending = { code, message, resumeRevision };
     if (!this.#response.headersSent) {
-      const { status, headers } = errorAnswer(code, message);
-      this.call.send(jsonAnswer(status, ending, headers));
+      const { status, headers } = httpErrorResponse(code, message);
+      this.call.send(jsonResponse(status, ending, headers));
       return;
     }
     this.#response.end(`event: ended\ndata: ${JSON.stringify(ending)}\n\n`);
@@ -180,9 +180,13 @@ function readWatch(call: Call): WatchRequest {
     const message = `the range begins with ${range.from.length} bytes; a key has at most ${KEY_BYTES_MAX}`;
     throw new KvdError('KVD_TOO_LARGE', message);
   }
-  const asked = query.wholeNumber('from_revision') ?? 0;
+  const requestedRevision = query.wholeNumber('from_revision') ?? 0;
   const previous = query.flag('previous');
   // A client that reconnects repeats its query, and reports in this header how far it got.
   const lastEventId = lastEventIdOf(call.request);
-  return { ...range, fromRevision: lastEventId === undefined ? asked : lastEventId + 1, previous };
+  return {
+    ...range,
+    fromRevision: lastEventId === undefined ? requestedRevision : lastEventId + 1,
+    previous,
+  };
 }

@@ -19,7 +19,7 @@ import {
   LAST_WORKER_GONE,
   LEASE_TTL_MS_MAX,
   LEASE_TTL_MS_MIN,
-  type Leaving,
+  type JobTransition,
   op,
   parseRecordJson,
   type StoredJob,
@@ -28,9 +28,9 @@ import {
   writeJson,
 } from '@kvd/protocol';
 import { stepsOf, storeProgress, storeStep } from './job-notes.js';
-import { repeatable } from './mutations.js';
-import { type QueueCall, textAnswer } from './queue-call.js';
-import { type Answer, jsonAnswer } from './respond.js';
+import { sendIdempotent } from './mutations.js';
+import { type QueueCall, rawJsonResponse } from './queue-call.js';
+import { type HttpResponse, jsonResponse } from './respond.js';
 
 const TTL_MS = 30_000;
 
@@ -38,7 +38,7 @@ const TTL_MS = 30_000;
  * POST …/take[?wait_ms=N][&ttl_ms=N]: returns the next job with a claim, or 204. The worker's lease expires after
  * ttl_ms.
  */
-export async function take(queue: QueueCall): Promise<Answer> {
+export async function take(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('wait_ms', 'ttl_ms');
   const untilMs = performance.now() + (query.wholeNumber('wait_ms', 0, TIMEOUT_MS_MAX) ?? 0);
   const ttlMs = query.wholeNumber('ttl_ms', LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX) ?? TTL_MS;
@@ -49,15 +49,15 @@ export async function take(queue: QueueCall): Promise<Answer> {
     const job = await nextJob(queue, lease, ttlMs, untilMs);
     if (job === undefined) break;
     if (queue.call.response.destroyed) {
-      await leave(queue, job, { to: 'waiting' });
+      await releaseJob(queue, job, { to: 'waiting' });
       break;
     }
     if (countedAttempt(job) <= recordOf(job).attempts) {
       const stored = await stepsOf(queue, job);
       const steps = stored.size === 0 ? undefined : new JsonText(joinJsonMembers(stored));
-      return textAnswer(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps }));
+      return rawJsonResponse(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps }));
     }
-    await leave(queue, job, { to: 'failed', value: LAST_WORKER_GONE });
+    await releaseJob(queue, job, { to: 'failed', value: LAST_WORKER_GONE });
   }
   await queue.change({ type: 'lease-revoke', lease });
   return { status: 204, headers: {}, body: '' };
@@ -74,12 +74,12 @@ async function nextJob(
   untilMs: number,
 ): Promise<StoredJob | undefined> {
   const worker = { of: 'worker', name: lease.toString(16) } as const;
-  const make = (room: number) => {
+  const setConcurrency = (room: number) => {
     const success = [op.put(queue.keys.of('worker', worker.name), JSON.stringify({ room }), { lease })];
     return queue.change({ type: 'txn', compares: [], success, failure: [] });
   };
-  const renew = () => repeatable(queue.call, { type: 'lease-keep-alive', lease });
-  const made = await make(1);
+  const renew = () => sendIdempotent(queue.call, { type: 'lease-keep-alive', lease });
+  const made = await setConcurrency(1);
   let after = made.type === 'txn' ? made.revision - 1 : 0;
   while (performance.now() < untilMs && !queue.call.response.destroyed) {
     const timeoutMs = Math.max(1, Math.ceil(Math.min(untilMs - performance.now(), ttlMs / 3)));
@@ -89,7 +89,7 @@ async function nextJob(
     if (page.next !== null) await renew();
     after = Math.max(after, page.revision);
   }
-  await Promise.all([make(0), renew()]);
+  await Promise.all([setConcurrency(0), renew()]);
   const [job] = (await queue.ask(worker)).jobs;
   if (job === undefined || job.record.length > 0) return job;
   // The job is too large for a worker's page.
@@ -103,13 +103,13 @@ function recordOf({ record }: StoredJob): JobRecord {
 }
 
 /** Releases the worker's claim on the job. Returns false if the worker had already lost it. */
-function leave(queue: QueueCall, { id, claim }: StoredJob, leaving: Leaving): Promise<boolean> {
+function releaseJob(queue: QueueCall, { id, claim }: StoredJob, leaving: JobTransition): Promise<boolean> {
   const { keys } = queue;
   const { to, ...options } = leaving;
   return queue.commit(keys.whileHeld(id, claim, op.moveJob(keys.queue, id, to, options)));
 }
 
-interface Held {
+interface ClaimedJob {
   readonly job: StoredJob;
   readonly lease: number;
 }
@@ -118,7 +118,7 @@ interface Held {
  * Returns the job that the request's claim refers to. An attempt that has timed out is failed here.
  * @throws KvdError KVD_LOCK_LOST
  */
-async function heldJob(queue: QueueCall, query = queue.query('claim')): Promise<Held> {
+async function claimedJob(queue: QueueCall, query = queue.query('claim')): Promise<ClaimedJob> {
   const given = query.bytes('claim')?.toString() ?? '';
   const [, claim, lease] = /^(\d{1,16})\.(\d{1,16})$/.exec(given) ?? [];
   if (lease === undefined)
@@ -128,7 +128,7 @@ async function heldJob(queue: QueueCall, query = queue.query('claim')): Promise<
   const record = recordOf(job);
   const { attemptTimeoutMs = Number.POSITIVE_INFINITY } = record;
   if (Date.now() <= job.startMs + attemptTimeoutMs) return { job, lease: Number(lease) };
-  await leave(
+  await releaseJob(
     queue,
     job,
     afterFailure(record, countedAttempt(job), `the attempt took longer than ${attemptTimeoutMs} ms`),
@@ -139,50 +139,54 @@ async function heldJob(queue: QueueCall, query = queue.query('claim')): Promise<
 const lost = ({ id }: QueueCall): KvdError =>
   new KvdError('KVD_LOCK_LOST', `job '${id}' is no longer yours: its time is over, or it was cancelled`);
 
-async function end(queue: QueueCall, { job, lease }: Held, leaving: Leaving): Promise<Answer> {
-  if (!(await leave(queue, job, leaving))) throw lost(queue);
+async function end(
+  queue: QueueCall,
+  { job, lease }: ClaimedJob,
+  leaving: JobTransition,
+): Promise<HttpResponse> {
+  if (!(await releaseJob(queue, job, leaving))) throw lost(queue);
   // If this fails, the lease expires with its TTL.
   void queue.change({ type: 'lease-revoke', lease }).catch(() => undefined);
-  return jsonAnswer(200, { id: job.id, state: leaving.to });
+  return jsonResponse(200, { id: job.id, state: leaving.to });
 }
 
 /** POST …/ID/finish?claim=C. The body is the result. */
-export async function finish(queue: QueueCall): Promise<Answer> {
+export async function finish(queue: QueueCall): Promise<HttpResponse> {
   const value = await queue.body();
-  const held = await heldJob(queue);
-  return end(queue, held, { to: 'done', value, keepMs: recordOf(held.job).keepMs ?? 0 });
+  const claimed = await claimedJob(queue);
+  return end(queue, claimed, { to: 'done', value, keepMs: recordOf(claimed.job).keepMs ?? 0 });
 }
 
 /** POST …/ID/fail?claim=C. The body is the error. */
-export async function fail(queue: QueueCall): Promise<Answer> {
+export async function fail(queue: QueueCall): Promise<HttpResponse> {
   const body = (await queue.body()) ?? 'it failed';
-  const held = await heldJob(queue);
+  const claimed = await claimedJob(queue);
   const error = typeof body === 'string' ? body : body.text;
-  const failure = afterFailure(recordOf(held.job), countedAttempt(held.job), error);
-  return failWithinQuota(failure, (leaving) => end(queue, held, leaving));
+  const failure = afterFailure(recordOf(claimed.job), countedAttempt(claimed.job), error);
+  return failWithinQuota(failure, (leaving) => end(queue, claimed, leaving));
 }
 
-export async function keepAlive(queue: QueueCall): Promise<Answer> {
-  const { lease } = await heldJob(queue);
-  return repeatable(queue.call, { type: 'lease-keep-alive', lease }, (result) =>
-    jsonAnswer(200, { id: queue.id, ttlMs: result.type === 'lease' ? result.ttlMs : 0 }),
+export async function keepAlive(queue: QueueCall): Promise<HttpResponse> {
+  const { lease } = await claimedJob(queue);
+  return sendIdempotent(queue.call, { type: 'lease-keep-alive', lease }, (result) =>
+    jsonResponse(200, { id: queue.id, ttlMs: result.type === 'lease' ? result.ttlMs : 0 }),
   );
 }
 
 /** POST …/ID/progress?claim=C: sets the progress that `get` shows for a running job. */
-export async function progress(queue: QueueCall): Promise<Answer> {
+export async function progress(queue: QueueCall): Promise<HttpResponse> {
   const json = writeJson((await queue.body()) ?? null, 'progress');
-  return storeProgress(queue, (await heldJob(queue)).job, json);
+  return storeProgress(queue, (await claimedJob(queue)).job, json);
 }
 
 /**
  * POST …/ID/step?claim=C&name=N. The body is the step's result. The first stored result wins, and later attempts
  * receive it with the job.
  */
-export async function step(queue: QueueCall): Promise<Answer> {
+export async function step(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('claim', 'name');
   const name = query.bytes('name')?.toString();
   if (name === undefined) throw new KvdError('KVD_BAD_REQUEST', 'a step has a name: &name=charge');
   const result = writeJson((await queue.body()) ?? null, 'result');
-  return storeStep(queue, (await heldJob(queue, query)).job, name, result);
+  return storeStep(queue, (await claimedJob(queue, query)).job, name, result);
 }

@@ -14,7 +14,7 @@ export interface LiveSink {
   end(code: string, message: string): void;
 }
 
-interface LiveMeans {
+interface LiveHubPorts {
   readonly replica: Pick<ReplicaApi, 'status' | 'tellOwner'>;
   readonly recorder: WorkRecorder;
   readonly clock: Clock;
@@ -26,27 +26,27 @@ interface LiveMeans {
 const STEPS_MS = 100;
 const STATUS_MS = 1_000;
 /** How long a replica keeps publishing its steps after one subscribe message. */
-const ASKED_MS = 3_500;
+const SUBSCRIPTION_TTL_MS = 3_500;
 /** A replica counts as silent when nothing has come from it for this long. */
 const SILENT_MS = 2_500;
-const ASK = 'watch';
+const SUBSCRIBE_TOPIC = 'watch';
 /** The events that a replica publishes about itself. They are forwarded to watchers unchanged. */
-const TOLD: ReadonlySet<string> = new Set(['replica', 'steps', 'elections', 'lost']);
+const FORWARDED_TOPICS: ReadonlySet<string> = new Set(['replica', 'steps', 'elections', 'lost']);
 const NEWLINE = 10;
 
 export class LiveHub {
-  readonly #means: LiveMeans;
+  readonly #ports: LiveHubPorts;
   readonly #sinks = new Set<LiveSink>();
   /** When each replica was last heard from, or first subscribed to. */
   readonly #heardMs = new Map<number, number>();
   /** The replicas that have subscribed to our activity, and when each subscription expires. */
-  readonly #askers = new Map<number, number>();
+  readonly #subscribers = new Map<number, number>();
   #stepsTimer: Timer | null = null;
   #statusTimer: Timer | null = null;
   #lastStatus = '';
 
-  constructor(means: LiveMeans) {
-    this.#means = means;
+  constructor(ports: LiveHubPorts) {
+    this.#ports = ports;
   }
 
   get watchers(): number {
@@ -57,7 +57,7 @@ export class LiveHub {
     if (this.#sinks.size === 0) this.#heardMs.clear();
     this.#sinks.add(sink);
     sink.tell('elections', this.#elections);
-    this.#tellAll();
+    this.#publishAndSubscribe();
   }
 
   close(sink: LiveSink): void {
@@ -66,17 +66,17 @@ export class LiveHub {
 
   /** Handles a message from the daemon of another replica. */
   onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
-    if (topic === ASK) {
+    if (topic === SUBSCRIBE_TOPIC) {
       const isNew = !this.#isWatched;
-      if (!this.#askers.has(from))
-        this.#means.replica.tellOwner(from, 'elections', Buffer.from(this.#elections));
-      this.#askers.set(from, this.#means.nowMs() + ASKED_MS);
-      if (isNew) this.#tellAll();
+      if (!this.#subscribers.has(from))
+        this.#ports.replica.tellOwner(from, 'elections', Buffer.from(this.#elections));
+      this.#subscribers.set(from, this.#ports.nowMs() + SUBSCRIPTION_TTL_MS);
+      if (isNew) this.#publishAndSubscribe();
       return;
     }
     // An event must be one line.
-    if (!TOLD.has(topic) || this.#sinks.size === 0 || body.includes(NEWLINE)) return;
-    this.#heardMs.set(from, this.#means.nowMs());
+    if (!FORWARDED_TOPICS.has(topic) || this.#sinks.size === 0 || body.includes(NEWLINE)) return;
+    this.#heardMs.set(from, this.#ports.nowMs());
     const json = Buffer.from(body.buffer, body.byteOffset, body.length).toString();
     for (const sink of this.#sinks) sink.tell(topic, json);
   }
@@ -88,83 +88,83 @@ export class LiveHub {
 
   /** Called when the recorder has new steps. They are published in a batch shortly afterward. */
   readonly onSteps = (): void => {
-    this.#stepsTimer ??= this.#means.clock.after(STEPS_MS, () => {
+    this.#stepsTimer ??= this.#ports.clock.after(STEPS_MS, () => {
       this.#stepsTimer = null;
-      this.#tellSteps();
-      this.#tellOwnStatus(false);
+      this.#publishSteps();
+      this.#publishOwnStatus(false);
     });
   };
 
   stop(): void {
-    this.#tellSteps();
+    this.#publishSteps();
     this.#stepsTimer?.cancel();
     this.#statusTimer?.cancel();
-    this.#means.recorder.isOn = false;
+    this.#ports.recorder.isOn = false;
     for (const sink of this.#sinks) sink.end('KVD_UNAVAILABLE', 'this replica is stopping');
   }
 
   get #elections(): string {
-    return JSON.stringify(this.#means.recorder.elections);
+    return JSON.stringify(this.#ports.recorder.elections);
   }
 
   get #isWatched(): boolean {
-    return this.#sinks.size > 0 || this.#askers.size > 0;
+    return this.#sinks.size > 0 || this.#subscribers.size > 0;
   }
 
   /**
    * Publishes this replica's status and renews the subscriptions to the others. Repeats as long as there are watchers.
    */
-  #tellAll(): void {
-    const { recorder, clock, nowMs } = this.#means;
+  #publishAndSubscribe(): void {
+    const { recorder, clock, nowMs } = this.#ports;
     this.#statusTimer?.cancel();
     this.#statusTimer = null;
-    for (const [id, untilMs] of this.#askers) if (untilMs < nowMs()) this.#askers.delete(id);
+    for (const [id, untilMs] of this.#subscribers) if (untilMs < nowMs()) this.#subscribers.delete(id);
     recorder.isOn = this.#isWatched;
     if (!this.#isWatched) {
       recorder.take();
       return;
     }
-    this.#tellOwnStatus(true);
-    if (this.#sinks.size > 0) this.#askOthers();
-    this.#statusTimer = clock.after(STATUS_MS, () => this.#tellAll());
+    this.#publishOwnStatus(true);
+    if (this.#sinks.size > 0) this.#subscribeToPeers();
+    this.#statusTimer = clock.after(STATUS_MS, () => this.#publishAndSubscribe());
   }
 
-  #askOthers(): void {
-    const { replica, nowMs } = this.#means;
+  #subscribeToPeers(): void {
+    const { replica, nowMs } = this.#ports;
     const { id: self, members } = replica.status();
     for (const { id, connected } of members) {
       if (id === self) continue;
-      const isAsked = connected && replica.tellOwner(id, ASK, new Uint8Array(0));
+      const isSubscribed = connected && replica.tellOwner(id, SUBSCRIBE_TOPIC, new Uint8Array(0));
       const heardMs = this.#heardMs.get(id) ?? nowMs();
       this.#heardMs.set(id, heardMs);
-      if (isAsked && nowMs() - heardMs < SILENT_MS) continue;
+      if (isSubscribed && nowMs() - heardMs < SILENT_MS) continue;
       const silent = JSON.stringify({ id, silent: true, status: null, load: null });
       for (const sink of this.#sinks) sink.tell('replica', silent);
     }
   }
 
-  #tellSteps(): void {
-    const { steps, lost } = this.#means.recorder.take();
-    if (steps.length > 0) this.#tell('steps', JSON.stringify(steps));
+  #publishSteps(): void {
+    const { steps, lost } = this.#ports.recorder.take();
+    if (steps.length > 0) this.#publish('steps', JSON.stringify(steps));
     if (lost > 0)
-      this.#tell('lost', JSON.stringify({ replica: this.#means.replica.status().id, count: lost }));
+      this.#publish('lost', JSON.stringify({ replica: this.#ports.replica.status().id, count: lost }));
   }
 
   /** @param always publish even if nothing important has changed since the last time */
-  #tellOwnStatus(always: boolean): void {
-    const status = this.#means.replica.status();
+  #publishOwnStatus(always: boolean): void {
+    const status = this.#ports.replica.status();
     const important = importantOf(status);
     if (!always && important === this.#lastStatus) return;
     this.#lastStatus = important;
-    this.#tell('replica', JSON.stringify({ id: status.id, silent: false, ...this.#means.describe() }));
+    this.#publish('replica', JSON.stringify({ id: status.id, silent: false, ...this.#ports.describe() }));
   }
 
-  #tell(event: string, json: string): void {
-    const { replica } = this.#means;
+  #publish(event: string, json: string): void {
+    const { replica } = this.#ports;
     for (const sink of this.#sinks) sink.tell(event, json);
-    if (this.#askers.size === 0) return;
+    if (this.#subscribers.size === 0) return;
     const body = Buffer.from(json);
-    for (const id of this.#askers.keys()) replica.tellOwner(id, event, body);
+    for (const id of this.#subscribers.keys()) replica.tellOwner(id, event, body);
   }
 }
 

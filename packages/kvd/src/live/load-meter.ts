@@ -7,7 +7,7 @@ import { freeBytes } from '../storage/storage-guard.js';
 // Measures the total size of the files in a directory, periodically and in the background.
 
 /** The minimum time between measurements, since a directory may have thousands of files. */
-const FRESH_MS = 10_000;
+const REFRESH_MS = 10_000;
 
 export class DirectorySize {
   readonly #path: string;
@@ -20,7 +20,7 @@ export class DirectorySize {
 
   /** Returns the last measured size, or 0 before the first measurement. */
   read(nowMs: number): number {
-    if (nowMs - this.#measuredAtMs >= FRESH_MS) {
+    if (nowMs - this.#measuredAtMs >= REFRESH_MS) {
       this.#measuredAtMs = nowMs;
       void this.#measure();
     }
@@ -60,7 +60,7 @@ export interface Load {
 }
 
 /** Writes older than this are not counted. */
-const LATELY_MS = 10_000;
+const RECENT_MS = 10_000;
 
 export class LoadMeter {
   readonly #directory: string;
@@ -116,7 +116,7 @@ export class LoadMeter {
     if (this.#writes > 0) {
       this.#syncMs = this.#writingMs / this.#writes;
       this.#syncAtMs = nowMs;
-    } else if (nowMs - this.#syncAtMs > LATELY_MS) this.#syncMs = 0;
+    } else if (nowMs - this.#syncAtMs > RECENT_MS) this.#syncMs = 0;
     this.#writes = 0;
     this.#writingMs = 0;
     return Math.max(this.#syncMs, this.#writeBeganMs === null ? 0 : nowMs - this.#writeBeganMs);

@@ -1,8 +1,8 @@
 /** Collects the last hour's statistics from all replicas for GET /v1/hour: requests, disk usage and incidents. */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
 import type { Clock } from '../clock.js';
-import { Hour, type HourJson, type HourRow, type HourSources, ROWS } from '../metrics/hour.js';
-import { Inquiry } from './inquiry.js';
+import { HourStats, type HourJson, type HourRow, type HourSources, ROWS } from '../metrics/hour.js';
+import { ScatterGather } from './scatter-gather.js';
 import type { Leadership } from './work-recorder.js';
 
 interface PastHourSources extends HourSources {
@@ -12,43 +12,43 @@ interface PastHourSources extends HourSources {
   readonly isDiskFull: () => boolean;
 }
 
-interface Told extends HourJson {
+interface HourReport extends HourJson {
   readonly problems: readonly PastProblem[];
 }
 
 const TOPICS = { asked: 'hour-asked', told: 'hour-told' };
 /** Each replica sends its rows to the others, so that they survive its failure. */
 const ROW_TOPIC = 'hour-row';
-const LOOK_MS = 1_000;
+const SAMPLE_MS = 1_000;
 /** The response is cached for this long, since computing a new one costs every replica some work. */
-const FRESH_MS = 2_000;
+const CACHE_MS = 2_000;
 /** The diagnostics of kvctl and the console use the same threshold. */
 const SLOW_DISK_MS = 200;
 /** A short stall is not recorded as an incident. */
-const SLOW_LOOKS = 5;
+const SLOW_SAMPLES = 5;
 
 export class PastHour {
   readonly #sources: PastHourSources;
-  readonly #hour: Hour;
+  readonly #hour: HourStats;
   readonly #problems: PastProblems;
-  readonly #others: Inquiry<object, Told>;
+  readonly #others: ScatterGather<object, HourReport>;
   readonly #rowsOfOthers = new Map<number, readonly HourRow[]>();
   #sinceMs = 0;
-  #told: { readonly atMs: number; readonly answer: Promise<object> } | null = null;
-  #slowLooks = 0;
+  #cached: { readonly atMs: number; readonly answer: Promise<object> } | null = null;
+  #slowSamples = 0;
 
   constructor(sources: PastHourSources) {
     this.#sources = sources;
-    this.#hour = new Hour(sources);
+    this.#hour = new HourStats(sources);
     this.#problems = new PastProblems(sources.replica.status().id, sources.nowMs());
-    this.#others = new Inquiry(sources.replica, sources.clock, TOPICS, () => this.#own);
+    this.#others = new ScatterGather(sources.replica, sources.clock, TOPICS, () => this.#own);
   }
 
   /** Called on every tick. */
   look(dueMs: number): void {
     this.#sinceMs += dueMs;
-    if (this.#sinceMs < LOOK_MS) return;
-    this.#slowLooks = this.#sources.replica.slowMs > SLOW_DISK_MS ? this.#slowLooks + 1 : 0;
+    if (this.#sinceMs < SAMPLE_MS) return;
+    this.#slowSamples = this.#sources.replica.slowMs > SLOW_DISK_MS ? this.#slowSamples + 1 : 0;
     this.onChange();
   }
 
@@ -66,7 +66,7 @@ export class PastHour {
         why: leadership().why,
         silent: silentIn(status),
         hasFullDisk: isDiskFull(),
-        hasSlowDisk: this.#slowLooks >= SLOW_LOOKS,
+        hasSlowDisk: this.#slowSamples >= SLOW_SAMPLES,
       },
       nowMs(),
     );
@@ -85,22 +85,25 @@ export class PastHour {
   /** The response of GET /v1/hour. Replicas that do not respond in time are omitted. */
   json(): Promise<object> {
     const atMs = this.#sources.nowMs();
-    if (this.#told === null || Math.abs(atMs - this.#told.atMs) >= FRESH_MS)
-      this.#told = { atMs, answer: this.#ask() };
-    return this.#told.answer;
+    if (this.#cached === null || Math.abs(atMs - this.#cached.atMs) >= CACHE_MS)
+      this.#cached = { atMs, answer: this.#collect() };
+    return this.#cached.answer;
   }
 
-  async #ask(): Promise<object> {
+  async #collect(): Promise<object> {
     const all = new Map(await this.#others.ask({}));
     all.set(this.#sources.replica.status().id, this.#own);
     // The rows for requests that a replica served before it died or restarted.
     const lostRows = [...this.#rowsOfOthers].flatMap(([id, rows]) =>
       rows.filter(({ at }) => at < (all.get(id)?.rows[0]?.at ?? Number.POSITIVE_INFINITY)),
     );
-    return { lostRows, replicas: [...all].sort(([a], [b]) => a - b).map(([id, told]) => ({ ...told, id })) };
+    return {
+      lostRows,
+      replicas: [...all].sort(([a], [b]) => a - b).map(([id, report]) => ({ ...report, id })),
+    };
   }
 
-  get #own(): Told {
+  get #own(): HourReport {
     return { ...this.#hour.json, problems: this.#problems.json };
   }
 }
@@ -125,7 +128,7 @@ export interface PastProblem {
 }
 
 /** The problems at this moment. */
-export interface Plight {
+export interface ProblemSnapshot {
   readonly leader: number;
   readonly why: string;
   readonly silent: readonly number[];
@@ -133,9 +136,9 @@ export interface Plight {
   readonly hasSlowDisk: boolean;
 }
 
-const KEPT = 200;
+const PROBLEMS_MAX = 200;
 /** A problem that recurs within this time counts as the same incident. */
-const PAUSE_MS = 5_000;
+const MERGE_MS = 5_000;
 /** A grace period after startup, during which the replica has not yet connected to the others. */
 const START_MS = 5_000;
 
@@ -156,23 +159,23 @@ export class PastProblems {
     return this.#all;
   }
 
-  look(plight: Plight, nowMs: number): void {
+  look(current: ProblemSnapshot, nowMs: number): void {
     if (nowMs - this.#startedMs < START_MS) return;
-    const { leader, why } = plight;
+    const { leader, why } = current;
     if (leader !== 0 && this.#leader !== 0 && leader !== this.#leader)
       this.#add({ what: 'new-leader', replica: leader, at: nowMs, until: nowMs, why });
     this.#leader = leader;
     const open = [
-      ...(plight.leader === 0 ? [['no-leader', 0] as const] : []),
-      ...plight.silent.map((id) => ['silent', id] as const),
-      ...(plight.hasFullDisk ? [['full-disk', this.#self] as const] : []),
-      ...(plight.hasSlowDisk ? [['slow-disk', this.#self] as const] : []),
+      ...(current.leader === 0 ? [['no-leader', 0] as const] : []),
+      ...current.silent.map((id) => ['silent', id] as const),
+      ...(current.hasFullDisk ? [['full-disk', this.#self] as const] : []),
+      ...(current.hasSlowDisk ? [['slow-disk', this.#self] as const] : []),
     ];
     for (const [what, replica] of open) {
       const known = this.#all.findLast((each) => each.what === what && each.replica === replica);
       if (
         known !== undefined &&
-        (known.until === null || (what !== 'no-leader' && nowMs - known.until < PAUSE_MS))
+        (known.until === null || (what !== 'no-leader' && nowMs - known.until < MERGE_MS))
       )
         known.until = null;
       else this.#add({ what, replica, at: nowMs, until: null });
@@ -189,6 +192,6 @@ export class PastProblems {
   }
 
   #add(problem: PastProblem): void {
-    this.#all = [...this.#all.slice(1 - KEPT), problem];
+    this.#all = [...this.#all.slice(1 - PROBLEMS_MAX), problem];
   }
 }

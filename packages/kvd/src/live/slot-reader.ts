@@ -4,7 +4,7 @@ import { formatBallot, type LogEntry } from '@kvd/paxos';
 import { commandSummary, type JsonFields } from '@kvd/protocol';
 import { decodeBatch, type LeaderBallot, type LogStore } from '@kvd/replica';
 import { readLog } from '../basics.js';
-import { turnOfLongAnswers } from '../http/turns.js';
+import { yieldToOtherStreams } from '../http/stream-scheduler.js';
 import type { SlotTimes } from './slot-times.js';
 
 const PAGE_BYTES = 1024 * 1024;
@@ -67,10 +67,11 @@ export class SlotReader {
       }
       const { ballot: leader, commands, wallMs } = decodeBatch(value.bytes);
       const what = { slot, ballot: ballotText(ballot) ?? ballotText(leader), value: value.type };
-      const told = commands.slice(0, commandsMax).map(commandSummary);
-      const more = commands.length > told.length ? { moreCommands: commands.length - told.length } : {};
+      const summaries = commands.slice(0, commandsMax).map(commandSummary);
+      const more =
+        commands.length > summaries.length ? { moreCommands: commands.length - summaries.length } : {};
       const time = new Date(wallMs).toISOString();
-      yield [slot, { ...what, time, commands: told, ...more, bytes: value.bytes.length }];
+      yield [slot, { ...what, time, commands: summaries, ...more, bytes: value.bytes.length }];
     }
   }
 
@@ -96,7 +97,7 @@ export class SlotReader {
       next += page.length;
       for (const entry of page) {
         yield entry;
-        await turnOfLongAnswers();
+        await yieldToOtherStreams();
       }
     }
   }

@@ -10,7 +10,7 @@ export type StageTimes = Readonly<Record<SlotStage, number | null>>;
 const SLOTS_KEPT = 16_384;
 const WIDTH = 9;
 /** The column of each stage in a row. Column 0 holds the slot number. */
-const PLACES: Readonly<Record<SlotStage, number>> = {
+const COLUMNS: Readonly<Record<SlotStage, number>> = {
   arrived: 8,
   proposed: 1,
   accepted: 2,
@@ -32,11 +32,11 @@ export class SlotTimes {
   mark(stage: SlotStage, slot: number, atMs: number, revision?: number): void {
     const row = this.#rowFor(slot);
     // A later leader proposes the slot again. That does not change when it was chosen.
-    if (stage === 'accepted' && this.#rows[row + PLACES.chosen] !== 0) return;
-    if (stage === 'durable' && this.#rows[row + PLACES.durable] !== 0) return;
+    if (stage === 'accepted' && this.#rows[row + COLUMNS.chosen] !== 0) return;
+    if (stage === 'durable' && this.#rows[row + COLUMNS.durable] !== 0) return;
     // Accepted again, at a higher ballot: what is on disk is the old value.
-    if (stage === 'accepted') this.#rows[row + PLACES.durable] = 0;
-    this.#rows[row + PLACES[stage]] = atMs;
+    if (stage === 'accepted') this.#rows[row + COLUMNS.durable] = 0;
+    this.#rows[row + COLUMNS[stage]] = atMs;
     if (revision !== undefined) this.#rows[row + REVISION] = revision + 1;
   }
 
@@ -44,7 +44,7 @@ export class SlotTimes {
   timesOf(slot: number): StageTimes | null {
     const row = this.#find(slot);
     if (row === null) return null;
-    return stageTimes((stage) => this.#rows[row + PLACES[stage]] || null);
+    return stageTimes((stage) => this.#rows[row + COLUMNS[stage]] || null);
   }
 
   decided(slot: number, votes: readonly number[]): void {

@@ -10,13 +10,13 @@ export interface Clocks {
   readonly steadyMs: () => number;
 }
 
-export const SYSTEM: Clocks = { wallMs: () => Date.now(), steadyMs: () => performance.now() };
+export const SYSTEM_CLOCKS: Clocks = { wallMs: () => Date.now(), steadyMs: () => performance.now() };
 
 export class WallClock {
   #offsetMs: number;
   readonly #clocks: Clocks;
 
-  constructor(clocks = SYSTEM, startMs = performance.timeOrigin) {
+  constructor(clocks = SYSTEM_CLOCKS, startMs = performance.timeOrigin) {
     this.#clocks = clocks;
     this.#offsetMs = startMs;
   }

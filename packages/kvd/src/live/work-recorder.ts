@@ -23,7 +23,7 @@ const ELECTION_STEPS_KEPT = 32;
 
 const LIMITS: RecorderLimits = { requests: 20, slots: 32, steps: 1_000 };
 
-interface Taken {
+interface RecordedSteps {
   readonly steps: readonly JsonFields[];
   /** The number of requests, and of steps of slots, that were dropped. */
   readonly lost: number;
@@ -43,23 +43,23 @@ export class WorkRecorder implements Recorder {
   leadership: Leadership = { leader: 0, since: 0, why: '' };
   readonly #replicaId: number;
   readonly #nowMs: () => number;
-  readonly #onNews: () => void;
+  readonly #onNewSteps: () => void;
   readonly #limits: RecorderLimits;
   #steps: JsonFields[] = [];
   #elections: JsonFields[] = [];
   #lost = 0;
-  #hasNews = false;
+  #hasNotified = false;
   #requests = 0;
   #slots = 0;
   /** One slot in this many is reported. A power of two, so that all replicas mostly choose the same slots. */
   #stride = 1;
   #slotsSeen = 0;
 
-  /** @param onNews called when the first new data becomes available after take() */
-  constructor(replicaId: number, nowMs: () => number, onNews: () => void, limits = LIMITS) {
+  /** @param onNewSteps called when the first new data becomes available after take() */
+  constructor(replicaId: number, nowMs: () => number, onNewSteps: () => void, limits = LIMITS) {
     this.#replicaId = replicaId;
     this.#nowMs = nowMs;
-    this.#onNews = onNews;
+    this.#onNewSteps = onNewSteps;
     this.#limits = limits;
   }
 
@@ -97,7 +97,7 @@ export class WorkRecorder implements Recorder {
       return;
     }
     this.#steps.push(stepJson(this.#replicaId, this.#nowMs(), step));
-    this.#tellNews();
+    this.#notify();
   }
 
   /** The steps of the latest elections, as this replica took part in them. */
@@ -106,13 +106,13 @@ export class WorkRecorder implements Recorder {
   }
 
   /** Returns what has happened since the last call. */
-  take(): Taken {
+  take(): RecordedSteps {
     const taken = { steps: this.#steps, lost: this.#lost };
     while (this.#slotsSeen > this.#limits.slots * this.#stride) this.#stride *= 2;
     while (this.#stride > 1 && this.#slotsSeen * 2 <= this.#limits.slots * this.#stride) this.#stride /= 2;
     this.#steps = [];
     this.#lost = 0;
-    this.#hasNews = false;
+    this.#hasNotified = false;
     this.#requests = 0;
     this.#slots = 0;
     this.#slotsSeen = 0;
@@ -128,13 +128,13 @@ export class WorkRecorder implements Recorder {
 
   #lose(): void {
     this.#lost += 1;
-    this.#tellNews();
+    this.#notify();
   }
 
-  #tellNews(): void {
-    if (this.#hasNews) return;
-    this.#hasNews = true;
-    this.#onNews();
+  #notify(): void {
+    if (this.#hasNotified) return;
+    this.#hasNotified = true;
+    this.#onNewSteps();
   }
 
   #lead(leader: number, why: string): void {

@@ -17,7 +17,7 @@ const IDLE_MS = 60_000;
 export class LocalCluster {
   readonly #directory: string;
   readonly #clock: Clock;
-  #control: Control | null = null;
+  #control: ControlProcess | null = null;
   #idle: Timer | null = null;
 
   constructor(directory: string, clock: Clock) {
@@ -30,11 +30,11 @@ export class LocalCluster {
    *
    * @throws KvdError if kvctl rejects the command or cannot be run
    */
-  ask(what: Fields): Promise<Fields> {
+  ask(command: Fields): Promise<Fields> {
     this.#idle?.cancel();
     this.#idle = this.#clock.after(IDLE_MS, () => this.close());
-    if (this.#control?.hasEnded !== false) this.#control = new Control(this.#directory);
-    return this.#control.ask(what);
+    if (this.#control?.hasEnded !== false) this.#control = new ControlProcess(this.#directory);
+    return this.#control.ask(command);
   }
 
   /** Runs another command of kvctl. */
@@ -50,7 +50,7 @@ export class LocalCluster {
 }
 
 /** A `kvctl cluster control` process, which reads requests and writes responses as JSON lines. */
-class Control {
+class ControlProcess {
   hasEnded = false;
   readonly #child: ChildProcessByStdio<Writable, Readable, null>;
   readonly #waiting = new Map<number, { resolve(answer: Fields): void; reject(error: KvdError): void }>();
@@ -63,13 +63,13 @@ class Control {
     this.#child.on('error', () => this.#onEnd());
     this.#child.on('close', () => this.#onEnd());
     this.#child.stdin.on('error', () => undefined);
-    createInterface(this.#child.stdout).on('line', (line) => this.#onAnswer(line));
+    createInterface(this.#child.stdout).on('line', (line) => this.#onResponse(line));
   }
 
-  ask(what: Fields): Promise<Fields> {
+  ask(command: Fields): Promise<Fields> {
     this.#requests += 1;
     const id = this.#requests;
-    this.#child.stdin.write(`${JSON.stringify({ ...what, id })}\n`);
+    this.#child.stdin.write(`${JSON.stringify({ ...command, id })}\n`);
     return new Promise((resolve, reject) => void this.#waiting.set(id, { resolve, reject }));
   }
 
@@ -79,7 +79,7 @@ class Control {
     this.#child.unref();
   }
 
-  #onAnswer(line: string): void {
+  #onResponse(line: string): void {
     const { id, refused, failed, ...answer } = JSON.parse(line) as Fields;
     const waiting = this.#waiting.get(Number(id));
     this.#waiting.delete(Number(id));

@@ -7,7 +7,7 @@
 import { write, writeSync } from 'node:fs';
 
 /** The most bytes buffered for a slow reader. Further lines are dropped. */
-const WAITING_BYTES_MAX = 4 * 1024 * 1024;
+const BUFFERED_BYTES_MAX = 4 * 1024 * 1024;
 /** The delay before retrying a write when the reader is not consuming. */
 const RETRY_MS = 100;
 /** How long an exiting process waits for the reader. */
@@ -17,7 +17,7 @@ const NEWLINE = 0x0a;
 
 export class LogSink {
   readonly #fd: number;
-  readonly #onRoom: (dropped: number) => void;
+  readonly #onRecovered: (dropped: number) => void;
   #waiting: string[] = [];
   #waitingBytes = 0;
   /** The bytes that are being written, or are to be tried again. */
@@ -27,15 +27,15 @@ export class LogSink {
   /** True when the last write ended in the middle of a line. */
   #isInLine = false;
 
-  /** @param onRoom called when writing succeeds again after lines were dropped */
-  constructor(fd: number, onRoom: (dropped: number) => void) {
+  /** @param onRecovered called when writing succeeds again after lines were dropped */
+  constructor(fd: number, onRecovered: (dropped: number) => void) {
     this.#fd = fd;
-    this.#onRoom = onRoom;
+    this.#onRecovered = onRecovered;
   }
 
   /** Writes one or more whole lines. */
   write(lines: string): void {
-    if (this.#waitingBytes + lines.length > WAITING_BYTES_MAX) {
+    if (this.#waitingBytes + lines.length > BUFFERED_BYTES_MAX) {
       this.#dropped += 1;
       return;
     }
@@ -93,7 +93,7 @@ export class LogSink {
     if (this.#current !== null) return this.#writeCurrent();
     const dropped = this.#dropped;
     this.#dropped = 0;
-    if (dropped > 0) this.#onRoom(dropped);
+    if (dropped > 0) this.#onRecovered(dropped);
     if (this.#current === null) this.#next();
   };
 

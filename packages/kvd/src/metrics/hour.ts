@@ -2,8 +2,8 @@
  * Keeps a time series of this replica's last hour for the console's charts: request counts, latencies and disk usage.
  * It uses a small, constant amount of memory, and is lost on restart.
  */
-import type { Room } from '../storage/disk-room.js';
-import type { Tally } from './request-meter.js';
+import type { DiskSpace } from '../storage/disk-space.js';
+import type { RequestCounts } from './request-meter.js';
 
 /**
  * The interval that one row covers. Rows are aligned to multiples of it, so that rows of several replicas can be
@@ -38,17 +38,17 @@ export interface HourRow {
 
 export interface HourSources {
   readonly nowMs: () => number;
-  readonly tally: () => Tally;
-  readonly disk: () => Room['disk'];
+  readonly tally: () => RequestCounts;
+  readonly disk: () => DiskSpace['disk'];
 }
 
-export class Hour {
+export class HourStats {
   readonly #sources: HourSources;
   /** For each row: its index since 1970, the counts of writes, reads and failures, and the latency buckets. */
   readonly #rows: Float64Array;
   readonly #width: number;
   readonly #disk = new Float64Array(DISK_ROWS * 2);
-  #before: Tally;
+  #before: RequestCounts;
   #row: number;
 
   constructor(sources: HourSources) {

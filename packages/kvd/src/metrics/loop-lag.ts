@@ -18,7 +18,7 @@ export interface LagSeconds {
 
 export class LoopLag {
   readonly #onLag: (seconds: number) => void;
-  #lookedAtMs: number;
+  #sampledAtMs: number;
   /** The delays of the current window and of the previous one. */
   #current: perfHooks.RecordableHistogram = perfHooks.createHistogram();
   #before: perfHooks.RecordableHistogram = perfHooks.createHistogram();
@@ -27,14 +27,14 @@ export class LoopLag {
   /** `onLag` gets every delay. */
   constructor(onLag: (seconds: number) => void = () => undefined, nowMs = performance.now()) {
     this.#onLag = onLag;
-    this.#lookedAtMs = nowMs;
+    this.#sampledAtMs = nowMs;
     this.#windowAtMs = nowMs;
   }
 
   /** Records a delay. The call was due `dueMs` after the previous one. `nowMs` is performance.now(). */
   look(dueMs: number, nowMs = performance.now()): void {
-    const lateMs = Math.max(0, nowMs - this.#lookedAtMs - dueMs);
-    this.#lookedAtMs = nowMs;
+    const lateMs = Math.max(0, nowMs - this.#sampledAtMs - dueMs);
+    this.#sampledAtMs = nowMs;
     if (nowMs - this.#windowAtMs >= WINDOW_MS) {
       [this.#before, this.#current] = [this.#current, this.#before];
       this.#current.reset();

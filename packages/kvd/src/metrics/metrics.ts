@@ -7,11 +7,11 @@
 import type { ReplicaStatus } from '@kvd/replica';
 import { Counter, exponentialBuckets, Gauge, Histogram, Registry } from 'prom-client';
 import type { StorageObserver } from '../storage/observed-storage.js';
-import type { Room } from '../storage/disk-room.js';
+import type { DiskSpace } from '../storage/disk-space.js';
 import { openFiles, openFilesMax } from '../http/open-files.js';
 import type { LagSeconds } from './loop-lag.js';
 import type { PeerStats } from '@kvd/transport';
-import type { TlsFacts } from '../tls/certificates.js';
+import type { TlsStatus } from '../tls/certificates.js';
 import { PAXOS_ROLES } from '../options/option-table.js';
 import type { RequestMeter } from './request-meter.js';
 import type { ByteTotals } from './socket-bytes.js';
@@ -28,7 +28,7 @@ export interface MetricSources {
   readonly slowMs: () => number;
   /** The lag of the event loop in the last minute or two. */
   readonly recentLag: () => LagSeconds;
-  readonly room: () => Room;
+  readonly room: () => DiskSpace;
   /** Undefined on a witness, which has no keys. */
   readonly keys?: () => number;
   /** Returns null if no other replica has reported its time. */
@@ -36,7 +36,7 @@ export interface MetricSources {
   /** The traffic on the etcd API port, or undefined if there is no such port. */
   readonly etcdBytes: () => ByteTotals | undefined;
   /** Undefined without TLS. */
-  readonly tls?: () => TlsFacts;
+  readonly tls?: () => TlsStatus;
 }
 
 /** A value, or nested readings keyed by the values of the next label. Undefined counts as 0. */
@@ -371,14 +371,14 @@ export class Metrics {
   #add(registers: Registry[], rows: readonly Row[]): void {
     for (const [names, help, read] of rows) {
       const [name = '', ...labelNames] = names.split(' ');
-      const tell = (reading: Reading, labels: readonly string[]): void => {
+      const emit = (reading: Reading, labels: readonly string[]): void => {
         if (typeof reading === 'object')
-          for (const [label, each] of Object.entries(reading)) tell(each, [...labels, label]);
+          for (const [label, each] of Object.entries(reading)) emit(each, [...labels, label]);
         else metric.labels(...labels).inc(Number(reading ?? 0));
       };
       const collect = (): void => {
         metric.reset();
-        tell(read(this.#now), []);
+        emit(read(this.#now), []);
       };
       const metric: Counter | Gauge = new (name.endsWith('_total') ? Counter : Gauge)({
         name,

@@ -32,8 +32,8 @@ const BOUNDS_SECONDS = [
 ] as const;
 const TYPE_COUNT = TYPES.length;
 /** The minimum size of the table of one client's in-flight requests. */
-const PLACES_MIN = 16;
-const PLACES_MAX = 16_384;
+const CAPACITY_MIN = 16;
+const CAPACITY_MAX = 16_384;
 
 const NAME = 'kvd_request_seconds';
 const HELP = 'Requests of clients of this replica, from arrival to answer, by type and result';
@@ -48,7 +48,7 @@ interface Series {
 }
 
 /** Counts of answered requests since the start. */
-export interface Tally {
+export interface RequestCounts {
   readonly changes: number;
   /** Reads of single keys and of ranges. */
   readonly reads: number;
@@ -121,7 +121,7 @@ function sumOf(counts: readonly number[]): number {
 export class RequestMeter implements Pick<ReplicaApi, 'request' | 'forgetSink'> {
   readonly histogram = new RequestHistogram();
   readonly #replica: Pick<ReplicaApi, 'request' | 'forgetSink'>;
-  readonly #clock = new TurnClock();
+  readonly #clock = new CachedClock();
   readonly #sinks = new WeakMap<ReplySink, TimedSink>();
 
   constructor(replica: Pick<ReplicaApi, 'request' | 'forgetSink'>) {
@@ -138,7 +138,7 @@ export class RequestMeter implements Pick<ReplicaApi, 'request' | 'forgetSink'> 
     return sumOf(this.histogram.times(['mutate'], ['unknown']));
   }
 
-  get tally(): Tally {
+  get tally(): RequestCounts {
     const { histogram } = this;
     return {
       changes: sumOf(histogram.times(['mutate'])),
@@ -169,7 +169,7 @@ export class RequestMeter implements Pick<ReplicaApi, 'request' | 'forgetSink'> 
 }
 
 /** Reads the time only once per turn of the event loop, because one frame carries many requests. */
-class TurnClock {
+class CachedClock {
   #now = 0;
   readonly #forget = (): void => {
     this.#now = 0;
@@ -188,13 +188,13 @@ class TurnClock {
 class TimedSink implements ReplySink {
   readonly #sink: ReplySink;
   readonly #histogram: RequestHistogram;
-  readonly #clock: TurnClock;
+  readonly #clock: CachedClock;
   /** The request id + 1 at each index, or 0 if the entry is free. */
-  #ids = new Float64Array(PLACES_MIN);
+  #ids = new Float64Array(CAPACITY_MIN);
   /** Microseconds at arrival * TYPE_COUNT + type. */
-  #began = new Float64Array(PLACES_MIN);
+  #began = new Float64Array(CAPACITY_MIN);
 
-  constructor(sink: ReplySink, histogram: RequestHistogram, clock: TurnClock) {
+  constructor(sink: ReplySink, histogram: RequestHistogram, clock: CachedClock) {
     this.#sink = sink;
     this.#histogram = histogram;
     this.#clock = clock;
@@ -205,20 +205,20 @@ class TimedSink implements ReplySink {
   }
 
   begin(requestId: number, type: number): void {
-    if (this.#ids[requestId & (this.#ids.length - 1)] !== 0) this.#makeRoom(requestId);
+    if (this.#ids[requestId & (this.#ids.length - 1)] !== 0) this.#grow(requestId);
     this.#set(requestId, this.#clock.microseconds() * TYPE_COUNT + type);
   }
 
   forget(requestId: number): void {
-    const place = requestId & (this.#ids.length - 1);
-    if (this.#ids[place] === requestId + 1) this.#ids[place] = 0;
+    const index = requestId & (this.#ids.length - 1);
+    if (this.#ids[index] === requestId + 1) this.#ids[index] = 0;
   }
 
   reply(requestId: number, response: Response): void {
-    const place = requestId & (this.#ids.length - 1);
-    if (this.#ids[place] === requestId + 1) {
-      this.#ids[place] = 0;
-      const began = this.#began[place] ?? 0;
+    const index = requestId & (this.#ids.length - 1);
+    if (this.#ids[index] === requestId + 1) {
+      this.#ids[index] = 0;
+      const began = this.#began[index] ?? 0;
       const type = began % TYPE_COUNT;
       const seconds = (this.#clock.microseconds() - (began - type) / TYPE_COUNT) / 1e6;
       this.#histogram.record(type, resultOf(response), seconds);
@@ -227,22 +227,22 @@ class TimedSink implements ReplySink {
   }
 
   #set(requestId: number, began: number): void {
-    const place = requestId & (this.#ids.length - 1);
-    this.#ids[place] = requestId + 1;
-    this.#began[place] = began;
+    const index = requestId & (this.#ids.length - 1);
+    this.#ids[index] = requestId + 1;
+    this.#began[index] = began;
   }
 
   /**
    * Doubles the table until the entry for `requestId` is free. At the maximum size, an older request goes untimed
    * instead.
    */
-  #makeRoom(requestId: number): void {
-    while (this.#ids.length < PLACES_MAX && this.#ids[requestId & (this.#ids.length - 1)] !== 0) {
+  #grow(requestId: number): void {
+    while (this.#ids.length < CAPACITY_MAX && this.#ids[requestId & (this.#ids.length - 1)] !== 0) {
       const ids = this.#ids;
       const began = this.#began;
       this.#ids = new Float64Array(ids.length * 2);
       this.#began = new Float64Array(ids.length * 2);
-      for (const [place, id] of ids.entries()) if (id !== 0) this.#set(id - 1, began[place] ?? 0);
+      for (const [index, id] of ids.entries()) if (id !== 0) this.#set(id - 1, began[index] ?? 0);
     }
   }
 }

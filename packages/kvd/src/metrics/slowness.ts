@@ -9,12 +9,12 @@ import { performance } from 'node:perf_hooks';
  * The time constant of the exponential moving average: a measurement of this age has about a third of the weight of a
  * new one.
  */
-const MEMORY_MS = 2_000;
+const DECAY_MS = 2_000;
 /** How long a stall of the event loop is remembered. */
-const STALL_MEMORY_MS = 1_000;
+const STALL_WINDOW_MS = 1_000;
 /** Timers always fire a little late. A delay below this is not a stall. */
 const STALL_MIN_MS = 1;
-const TELL_MS = 200;
+const REPORT_MS = 200;
 
 /**
  * Computes the slowness from times that its caller measures.
@@ -28,12 +28,12 @@ export class Slowness {
   #averagedAtMs: number;
   /** The start time of the write in flight, or null. */
   #beganAtMs: number | null = null;
-  #lookedAtMs: number;
+  #sampledAtMs: number;
   #stalls: { readonly atMs: number; readonly ms: number }[] = [];
 
   constructor(nowMs: number) {
     this.#averagedAtMs = nowMs;
-    this.#lookedAtMs = nowMs;
+    this.#sampledAtMs = nowMs;
   }
 
   writeBegan(nowMs: number): void {
@@ -47,7 +47,7 @@ export class Slowness {
   writeEnded(nowMs: number): void {
     if (this.#beganAtMs === null) return;
     const tookMs = nowMs - this.#beganAtMs;
-    const kept = Math.exp(-(nowMs - this.#averagedAtMs) / MEMORY_MS);
+    const kept = Math.exp(-(nowMs - this.#averagedAtMs) / DECAY_MS);
     this.#averageMs = kept * this.#averageMs + (1 - kept) * tookMs;
     this.#averagedAtMs = nowMs;
     this.#beganAtMs = null;
@@ -55,11 +55,11 @@ export class Slowness {
 
   /** Detects stalls. The call was due `dueMs` after the previous one; any further delay is an event loop stall. */
   look(nowMs: number, dueMs: number): void {
-    const ms = nowMs - this.#lookedAtMs - dueMs;
-    this.#lookedAtMs = nowMs;
+    const ms = nowMs - this.#sampledAtMs - dueMs;
+    this.#sampledAtMs = nowMs;
     const [oldest] = this.#stalls;
-    if (oldest !== undefined && nowMs - oldest.atMs >= STALL_MEMORY_MS)
-      this.#stalls = this.#stalls.filter(({ atMs }) => nowMs - atMs < STALL_MEMORY_MS);
+    if (oldest !== undefined && nowMs - oldest.atMs >= STALL_WINDOW_MS)
+      this.#stalls = this.#stalls.filter(({ atMs }) => nowMs - atMs < STALL_WINDOW_MS);
     if (ms >= STALL_MIN_MS) this.#stalls.push({ atMs: nowMs, ms });
   }
 
@@ -68,33 +68,33 @@ export class Slowness {
    * write in flight, because a hung disk completes none; and the longest recent stall.
    */
   read(nowMs: number): number {
-    const averageMs = this.#averageMs * Math.exp(-(nowMs - this.#averagedAtMs) / MEMORY_MS);
-    const underWayMs = this.#beganAtMs === null ? 0 : nowMs - this.#beganAtMs;
-    return Math.max(averageMs, underWayMs, ...this.#stalls.map(({ ms }) => ms));
+    const averageMs = this.#averageMs * Math.exp(-(nowMs - this.#averagedAtMs) / DECAY_MS);
+    const inFlightMs = this.#beganAtMs === null ? 0 : nowMs - this.#beganAtMs;
+    return Math.max(averageMs, inFlightMs, ...this.#stalls.map(({ ms }) => ms));
   }
 }
 
 /**
- * Calls `tell` with the slowness several times a second. It is driven by the daemon's ticks, because a timer of its own
+ * Calls `report` with the slowness several times a second. It is driven by the daemon's ticks, because a timer of its own
  * would wake up the process.
  */
 export class SlownessMeter {
   readonly #slowness = new Slowness(performance.now());
-  readonly #tell: (slowMs: number) => void;
-  #untoldMs = 0;
+  readonly #report: (slowMs: number) => void;
+  #sinceReportMs = 0;
 
-  constructor(tell: (slowMs: number) => void) {
-    this.#tell = tell;
+  constructor(report: (slowMs: number) => void) {
+    this.#report = report;
   }
 
   /** Samples the slowness. The call was due `dueMs` after the previous one. */
   look(dueMs: number): void {
     const nowMs = performance.now();
     this.#slowness.look(nowMs, dueMs);
-    this.#untoldMs += dueMs;
-    if (this.#untoldMs < TELL_MS) return;
-    this.#untoldMs = 0;
-    this.#tell(Math.round(this.#slowness.read(nowMs)));
+    this.#sinceReportMs += dueMs;
+    if (this.#sinceReportMs < REPORT_MS) return;
+    this.#sinceReportMs = 0;
+    this.#report(Math.round(this.#slowness.read(nowMs)));
   }
 
   writeBegan(): void {

@@ -10,19 +10,19 @@
  */
 import type { Socket } from 'node:net';
 import { NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
-import { Shares } from '../basics.js';
+import { CapacityLimiter } from '../basics.js';
 
 /**
  * The fraction of a port's connections that one token may hold. The rest is the reserve of hasRoomFor() and headroom
  * for new connections.
  */
-const KEPT_SHARE = 0.85;
-/** With TLS, each connection takes about 20 KB. Above this number, those older than `YOUNG_MS` are evicted. */
-const STRANGERS_MAX = 1_024;
-const YOUNG_MS = 1_000;
-const LOOK_MS = 1_000;
+const TOKEN_QUOTA_FRACTION = 0.85;
+/** With TLS, each connection takes about 20 KB. Above this number, those older than `AUTH_GRACE_MS` are evicted. */
+const UNAUTHENTICATED_MAX = 1_024;
+const AUTH_GRACE_MS = 1_000;
+const SWEEP_MS = 1_000;
 /** The connections of a revoked or expired token stay open this long, so that its clients receive the error. */
-const FAREWELL_MS = 5_000;
+const REVOKED_GRACE_MS = 5_000;
 
 class Port {
   open = 0;
@@ -30,7 +30,7 @@ class Port {
   /** The connections beyond their token's quota. */
   readonly surplus = new Set<Connection>();
 
-  constructor(readonly kept: Shares) {}
+  constructor(readonly kept: CapacityLimiter) {}
 }
 
 interface Connection {
@@ -48,25 +48,29 @@ interface Connection {
 
 export class Connections {
   readonly #max: number;
-  readonly #onEnded: () => void;
-  readonly #strangersMax: number;
-  readonly #byEnds = new Map<string, Connection>();
+  readonly #onEvicted: () => void;
+  readonly #unauthenticatedMax: number;
+  readonly #byEndpoints = new Map<string, Connection>();
   readonly #bySocket = new WeakMap<Socket, Connection>();
   readonly #ports = new Map<number, Port>();
   /** Oldest first. */
-  readonly #strangers = new Set<Connection>();
+  readonly #unauthenticated = new Set<Connection>();
   /** When each owner's token was last known here to be valid. */
   #validMs: ReadonlyMap<TokenId, number> = new Map();
   #timer: NodeJS.Timeout | null = null;
 
   /**
    * @param max the connection limit of each port
-   * @param onEnded called for each evicted connection
+   * @param onEvicted called for each evicted connection
    */
-  constructor(max: number, onEnded: () => void = () => undefined, strangersMax = STRANGERS_MAX) {
+  constructor(
+    max: number,
+    onEvicted: () => void = () => undefined,
+    unauthenticatedMax = UNAUTHENTICATED_MAX,
+  ) {
     this.#max = max;
-    this.#onEnded = onEnded;
-    this.#strangersMax = strangersMax;
+    this.#onEvicted = onEvicted;
+    this.#unauthenticatedMax = unauthenticatedMax;
   }
 
   /**
@@ -78,15 +82,15 @@ export class Connections {
   }
 
   get strangers(): number {
-    return this.#strangers.size;
+    return this.#unauthenticated.size;
   }
 
   /** Starts the periodic sweep, which closes a token's connections a few seconds after the token becomes invalid. */
   start(isValid: (token: TokenId) => boolean): void {
     this.#timer = setInterval(() => {
       this.endRevoked(isValid, performance.now());
-      this.#endStrangers();
-    }, LOOK_MS).unref();
+      this.#evictUnauthenticated();
+    }, SWEEP_MS).unref();
   }
 
   stop(): void {
@@ -95,17 +99,17 @@ export class Connections {
 
   /** Registers an accepted connection. A server may report the same one more than once. */
   add(socket: Socket): void {
-    const ends = endsOf(socket);
-    if (this.#byEnds.has(ends)) return;
+    const ends = endpointsOf(socket);
+    if (this.#byEndpoints.has(ends)) return;
     const port = this.#portOf(socket.localPort ?? 0);
     const sinceMs = performance.now();
     const connection = { socket, ends, port, sinceMs, owner: null, giveBack: null, isOpen: true };
-    this.#byEnds.set(ends, connection);
-    this.#strangers.add(connection);
+    this.#byEndpoints.set(ends, connection);
+    this.#unauthenticated.add(connection);
     port.open += 1;
     socket.once('close', () => this.#forget(connection));
-    this.#endStrangers();
-    if (port.open > this.#max) this.#makeRoom(port);
+    this.#evictUnauthenticated();
+    if (port.open > this.#max) this.#evictOne(port);
   }
 
   /**
@@ -113,7 +117,7 @@ export class Connections {
    * disabled, any message suffices.
    */
   know(socket: Socket, token: TokenId): void {
-    const connection = this.#bySocket.get(socket) ?? this.#byEnds.get(endsOf(socket));
+    const connection = this.#bySocket.get(socket) ?? this.#byEndpoints.get(endpointsOf(socket));
     if (connection === undefined || !connection.isOpen) return;
     if (connection.giveBack !== null && connection.owner === token) return;
     this.#bySocket.set(socket, connection);
@@ -129,41 +133,42 @@ export class Connections {
    */
   endRevoked(isValid: (token: TokenId) => boolean, nowMs: number): void {
     const validMs = new Map<TokenId, number>();
-    for (const connection of this.#byEnds.values()) {
+    for (const connection of this.#byEndpoints.values()) {
       const { owner } = connection;
       if (owner === null || owner === NO_TOKEN || owner === OWN_TOKEN) continue;
       if (!validMs.has(owner)) {
         const lastMs = isValid(owner) ? nowMs : this.#validMs.get(owner);
         validMs.set(owner, lastMs ?? Number.POSITIVE_INFINITY);
       }
-      if (nowMs - (validMs.get(owner) ?? nowMs) >= FAREWELL_MS) this.#end(connection);
+      if (nowMs - (validMs.get(owner) ?? nowMs) >= REVOKED_GRACE_MS) this.#end(connection);
     }
     this.#validMs = validMs;
   }
 
   #portOf(number: number): Port {
-    const port = this.#ports.get(number) ?? new Port(new Shares(Math.floor(this.#max * KEPT_SHARE)));
+    const port =
+      this.#ports.get(number) ?? new Port(new CapacityLimiter(Math.floor(this.#max * TOKEN_QUOTA_FRACTION)));
     this.#ports.set(number, port);
     return port;
   }
 
-  #endStrangers(): void {
+  #evictUnauthenticated(): void {
     const hardMax = Math.floor(this.#max / 2);
-    const youngMs = performance.now() - YOUNG_MS;
-    for (const oldest of this.#strangers) {
-      const count = this.#strangers.size;
-      if (count <= hardMax && (count <= this.#strangersMax || oldest.sinceMs > youngMs)) return;
+    const youngMs = performance.now() - AUTH_GRACE_MS;
+    for (const oldest of this.#unauthenticated) {
+      const count = this.#unauthenticated.size;
+      if (count <= hardMax && (count <= this.#unauthenticatedMax || oldest.sinceMs > youngMs)) return;
       this.#end(oldest);
-      this.#onEnded();
+      this.#onEvicted();
     }
   }
 
-  #makeRoom(port: Port): void {
+  #evictOne(port: Port): void {
     const [surplus] = port.surplus;
-    const ending = surplus ?? [...this.#strangers].find((stranger) => stranger.port === port);
+    const ending = surplus ?? [...this.#unauthenticated].find((candidate) => candidate.port === port);
     if (ending === undefined) return;
     this.#end(ending);
-    this.#onEnded();
+    this.#onEvicted();
   }
 
   #end(connection: Connection): void {
@@ -176,18 +181,18 @@ export class Connections {
     connection.isOpen = false;
     this.#release(connection);
     connection.port.open -= 1;
-    this.#byEnds.delete(connection.ends);
+    this.#byEndpoints.delete(connection.ends);
   }
 
   /** Removes the connection from all quotas and eviction lists. */
   #release(connection: Connection): void {
-    this.#strangers.delete(connection);
+    this.#unauthenticated.delete(connection);
     connection.port.surplus.delete(connection);
     connection.giveBack?.();
     connection.giveBack = null;
   }
 }
 
-function endsOf({ remoteAddress = '', remotePort = 0, localPort = 0 }: Socket): string {
+function endpointsOf({ remoteAddress = '', remotePort = 0, localPort = 0 }: Socket): string {
   return `${remoteAddress} ${remotePort} ${localPort}`;
 }

@@ -8,9 +8,9 @@ import type { ConnectionOptions } from 'node:tls';
 import { whyNoTls } from '@kvd/protocol';
 import { DialDeadline } from '@kvd/socket';
 
-const ANSWER_BYTES_MAX = 1024 * 1024;
+const RESPONSE_BYTES_MAX = 1024 * 1024;
 
-export interface HttpAnswer {
+export interface HttpGetResponse {
   readonly status: number;
   readonly text: string;
 }
@@ -27,17 +27,17 @@ export function httpGet(
   path: string,
   timeoutMs: number,
   tls: ConnectionOptions | null = null,
-): Promise<HttpAnswer> {
+): Promise<HttpGetResponse> {
   return new Promise((resolve, reject) => {
     const deadline = new DialDeadline(address, timeoutMs, (reason) => request.destroy(new Error(reason)));
-    const onAnswer = (response: IncomingMessage): void => {
+    const onResponse = (response: IncomingMessage): void => {
       const chunks: Buffer[] = [];
       let bytes = 0;
       response.on('data', (chunk: Buffer) => {
         bytes += chunk.length;
         chunks.push(chunk);
-        if (bytes > ANSWER_BYTES_MAX)
-          response.destroy(new Error(`answered with more than ${ANSWER_BYTES_MAX} bytes`));
+        if (bytes > RESPONSE_BYTES_MAX)
+          response.destroy(new Error(`answered with more than ${RESPONSE_BYTES_MAX} bytes`));
       });
       response.on('error', reject);
       response.on('end', () =>
@@ -47,8 +47,8 @@ export function httpGet(
     const options = { agent: false, lookup: deadline.lookup, ...tls };
     const request =
       tls === null
-        ? http.get(`http://${address}${path}`, options, onAnswer)
-        : https.get(`https://${address}${path}`, options, onAnswer);
+        ? http.get(`http://${address}${path}`, options, onResponse)
+        : https.get(`https://${address}${path}`, options, onResponse);
     request.on('error', (error) => {
       const noTls = whyNoTls(error);
       reject(noTls === undefined ? error : new NoTlsError(noTls));

@@ -5,13 +5,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { errorMessage, foundingMembers, namesMembers } from '@kvd/protocol';
 import type { ReplicaStatus, Trace } from '@kvd/replica';
-import type { PeerSaid } from '@kvd/transport';
+import type { PeerHandshake } from '@kvd/transport';
 import { describePeers, type Founder, type PeerAddress } from '../options/addresses.js';
 import type { Certificates } from '../tls/certificates.js';
-import { type HttpAnswer, httpGet, NoTlsError } from './http-get.js';
+import { type HttpGetResponse, httpGet, NoTlsError } from './http-get.js';
 import * as v from 'valibot';
 
-const ANSWER_MS_MAX = 2_000;
+const RESPONSE_MS_MAX = 2_000;
 const BACK_OFF_MIN_MS = 100;
 const BACK_OFF_MAX_MS = 5_000;
 /** How long to look for a replica that knows the current membership. All machines may be starting at the same time. */
@@ -49,7 +49,7 @@ export async function findCluster(
   trace: Trace,
   certificates: Certificates | null = null,
 ): Promise<Cluster> {
-  const found = await askUntil(addresses, trace, certificates, (cluster) => cluster);
+  const found = await pollUntil(addresses, trace, certificates, (cluster) => cluster);
   if (found === null) throw new Error('nobody was asked');
   return found;
 }
@@ -66,46 +66,46 @@ export async function areMembers(
 ): Promise<boolean> {
   const addresses = peers.filter(({ id }) => id !== self).map(({ address }) => address);
   const list = foundingMembers(describePeers(peers));
-  const judge = ({ members, ready }: Cluster): boolean | null =>
+  const decide = ({ members, ready }: Cluster): boolean | null =>
     namesMembers(
       list,
       members.map((member) => ({ ...member, replicaId: member.id })),
     ) || (ready ? false : null);
   const isSo =
-    addresses.length > 0 && (await askUntil(addresses, trace, certificates, judge, MEMBERS_MS_MAX));
+    addresses.length > 0 && (await pollUntil(addresses, trace, certificates, decide, MEMBERS_MS_MAX));
   return isSo === true;
 }
 
-/** Polls with exponential backoff until `judge` returns a result for the response. Returns null on timeout. */
-async function askUntil<T>(
+/** Polls with exponential backoff until `decide` returns a result for the response. Returns null on timeout. */
+async function pollUntil<T>(
   addresses: readonly string[],
   trace: Trace,
   certificates: Certificates | null,
-  judge: (cluster: Cluster) => T | null,
+  decide: (cluster: Cluster) => T | null,
   msMax = Number.POSITIVE_INFINITY,
 ): Promise<T | null> {
-  const said = new Set<string>();
-  const tell = (address: string, reason: string): void => {
-    if (said.has(`${address} ${reason}`)) return;
-    said.add(`${address} ${reason}`);
+  const logged = new Set<string>();
+  const onProblem = (address: string, reason: string): void => {
+    if (logged.has(`${address} ${reason}`)) return;
+    logged.add(`${address} ${reason}`);
     trace.event('warn', 'join-waits', { address, reason });
   };
   const endMs = performance.now() + msMax;
   for (let backOffMs = BACK_OFF_MIN_MS; ; backOffMs = Math.min(BACK_OFF_MAX_MS, backOffMs * 2)) {
-    const cluster = await askAll(addresses, tell, certificates);
-    const judged = cluster === null ? null : judge(cluster);
-    if (judged !== null || performance.now() + backOffMs > endMs) return judged;
+    const cluster = await queryAll(addresses, onProblem, certificates);
+    const decision = cluster === null ? null : decide(cluster);
+    if (decision !== null || performance.now() + backOffMs > endMs) return decision;
     await sleep(backOffMs);
   }
 }
 
 /**
  * Queries all addresses in parallel. Returns null if none knows the cluster, or if they belong to different clusters.
- * `tell` receives every problem.
+ * `onProblem` receives every problem.
  */
-export async function askAll(
+export async function queryAll(
   addresses: readonly string[],
-  tell: (address: string, reason: string) => void,
+  onProblem: (address: string, reason: string) => void,
   certificates: Certificates | null = null,
 ): Promise<Cluster | null> {
   const answers = new Map<string, Cluster>();
@@ -113,14 +113,14 @@ export async function askAll(
     try {
       answers.set(address, await ask(address, certificates));
     } catch (error) {
-      tell(address, errorMessage(error));
+      onProblem(address, errorMessage(error));
     }
   });
   await Promise.all(asked);
   const clusters = [...answers.values()];
   if (new Set(clusters.map(({ clusterId }) => clusterId)).size > 1) {
     for (const [address, { clusterId }] of answers)
-      tell(address, `belongs to cluster ${clusterId}, and others that were named to another one`);
+      onProblem(address, `belongs to cluster ${clusterId}, and others that were named to another one`);
     return null;
   }
   return clusters.find(({ ready }) => ready) ?? clusters[0] ?? null;
@@ -138,9 +138,9 @@ export async function ask(address: string, certificates: Certificates | null): P
 }
 
 /** Tries TLS first, and falls back to plaintext only if this replica also accepts connections without TLS. */
-async function getStatus(address: string, certificates: Certificates | null): Promise<HttpAnswer> {
-  const get = (tls = certificates?.dialNamed() ?? null): Promise<HttpAnswer> =>
-    httpGet(address, '/v1/status', ANSWER_MS_MAX, tls);
+async function getStatus(address: string, certificates: Certificates | null): Promise<HttpGetResponse> {
+  const get = (tls = certificates?.dialNamed() ?? null): Promise<HttpGetResponse> =>
+    httpGet(address, '/v1/status', RESPONSE_MS_MAX, tls);
   try {
     return await get();
   } catch (error) {
@@ -166,25 +166,25 @@ function parseJson(text: string): unknown {
 // Why only then: a forgotten replica of an old cluster, or another cluster at an old address, must not be able to stop
 //   a replica.
 
-interface RivalPorts {
+interface RivalClusterDetectorPorts {
   status(): ReplicaStatus;
   readonly certificates: Certificates | null;
   /** Called when this replica has to yield to the other cluster. */
   giveWay(cluster: Cluster): void;
 }
 
-export class Rival {
-  #isAsked = false;
+export class RivalClusterDetector {
+  #isQuerying = false;
 
-  constructor(private readonly ports: RivalPorts) {}
+  constructor(private readonly ports: RivalClusterDetectorPorts) {}
 
   /** Called when a replica of another cluster has connected to this one as one of its members. */
-  async onDialled({ address, clusterId }: PeerSaid): Promise<void> {
+  async onDialled({ address, clusterId }: PeerHandshake): Promise<void> {
     const { id, members } = this.ports.status();
-    if (this.#isAsked || members.length !== 1) return;
-    this.#isAsked = true;
+    if (this.#isQuerying || members.length !== 1) return;
+    this.#isQuerying = true;
     const cluster = await ask(address, this.ports.certificates).catch(() => null);
-    this.#isAsked = false;
+    this.#isQuerying = false;
     const member = cluster?.members.find((each) => each.id === id);
     if (cluster?.ready === true && cluster.clusterId === clusterId && member?.connected === false)
       this.ports.giveWay(cluster);

@@ -102,9 +102,10 @@ export function parsePeers(text: string): Founder[] {
       throw new Error(`"${part}" is not ID=HOST:PORT with a positive number as ID`);
     }
     const address = formatAddress(parseAddress(match[2] ?? ''));
-    const twin = peers.find((peer) => peer.id === id || peer.address === address);
-    if (twin?.id === id) throw new Error(`replica ${id} is listed twice`);
-    if (twin !== undefined) throw new Error(`replicas ${twin.id} and ${id} have the same address ${address}`);
+    const duplicate = peers.find((peer) => peer.id === id || peer.address === address);
+    if (duplicate?.id === id) throw new Error(`replica ${id} is listed twice`);
+    if (duplicate !== undefined)
+      throw new Error(`replicas ${duplicate.id} and ${id} have the same address ${address}`);
     peers.push({ id, address, role });
   }
   return peers.sort((a, b) => a.id - b.id);

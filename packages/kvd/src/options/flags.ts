@@ -85,7 +85,7 @@ export async function readFlags(
   let text = '';
   const parsed = await parser.parseAsync([...argv], {}, (error, _argv, output) => {
     text = output;
-    if (error !== undefined && error !== null) throw badUsage(withMeant(error.message));
+    if (error !== undefined && error !== null) throw badUsage(withSuggestion(error.message));
   });
   if (parsed['help'] === true || parsed['version'] === true) return text;
   const flags = new Map<string, string>();
@@ -118,7 +118,7 @@ function withPlainHelp(parser: Argv): Argv {
 }
 
 /** Adds a "did you mean" suggestion to a yargs error message. */
-function withMeant(message: string): string {
+function withSuggestion(message: string): string {
   const [, typed = ''] = /^Unknown arguments?: ([\w-]+)/.exec(message) ?? [];
   const meant = typed === '' ? undefined : nearest(typed, [...OPTION_NAMES, 'config']);
   return meant === undefined ? message : `${message}; did you mean --${meant}?`;

@@ -109,7 +109,7 @@ export type ParsedCommandLine =
   | { readonly type: 'print'; readonly text: string };
 
 /** A raw option value, and where it came from, for error messages. */
-export interface Found {
+export interface OptionSource {
   readonly value: unknown;
   readonly where: string;
 }
@@ -132,11 +132,12 @@ export async function parseCommandLine(
 ): Promise<ParsedCommandLine> {
   const given = await readFlags(argv, version);
   if (typeof given === 'string') return { type: 'print', text: given };
-  const flags = new Map<string, Found>(
+  const flags = new Map<string, OptionSource>(
     [...given].map(([name, text]) => [name, { value: fromText(name, text), where: 'on the command line' }]),
   );
   const configPath = flags.get('config') ?? fromEnvironment(env, 'config');
-  const config = configPath === undefined ? new Map<string, Found>() : readConfig(String(configPath.value));
+  const config =
+    configPath === undefined ? new Map<string, OptionSource>() : readConfig(String(configPath.value));
   const options = await readOptions(
     (name) => flags.get(name) ?? fromEnvironment(env, name) ?? config.get(name),
   );
@@ -147,7 +148,7 @@ export async function parseCommandLine(
  * Validates the options that `givenAs` returns by name, and applies the defaults.
  * @throws StartError (exit 2)
  */
-export async function readOptions(givenAs: (name: string) => Found | undefined): Promise<KvdOptions> {
+export async function readOptions(givenAs: (name: string) => OptionSource | undefined): Promise<KvdOptions> {
   const ports = await withFreePort(givenAs);
   const values: Values = {};
   const foundingOptions = new Map<FoundingOption, number>();
@@ -184,14 +185,17 @@ function fromText(name: string, text: string): string | number | boolean {
 }
 
 /** An empty variable counts as not set, because compose files leave them empty. */
-function fromEnvironment(env: Readonly<Record<string, string | undefined>>, name: string): Found | undefined {
+function fromEnvironment(
+  env: Readonly<Record<string, string | undefined>>,
+  name: string,
+): OptionSource | undefined {
   const variable = `KVD_${name.toUpperCase().replaceAll('-', '_')}`;
   const text = env[variable];
   if (text === undefined || text === '') return undefined;
   return { value: fromText(name, text), where: `${variable} in the environment` };
 }
 
-function readConfig(path: string): Map<string, Found> {
+function readConfig(path: string): Map<string, OptionSource> {
   const bad = (why: string): StartError => badUsage(`--config ${path}: ${why}`);
   let content: unknown;
   try {
@@ -204,7 +208,7 @@ function readConfig(path: string): Map<string, Found> {
   if (typeof content !== 'object' || content === null || Array.isArray(content)) {
     throw bad('the file must hold one JSON object');
   }
-  const config = new Map<string, Found>();
+  const config = new Map<string, OptionSource>();
   for (const [name, value] of Object.entries(content)) {
     if (!isOptionName(name))
       throw bad(`unknown name ${JSON.stringify(name)}; the names are those of the flags`);
@@ -213,7 +217,7 @@ function readConfig(path: string): Map<string, Found> {
   return config;
 }
 
-function assignValue<N extends OptionName>(values: Values, name: N, found: Found | undefined): void {
+function assignValue<N extends OptionName>(values: Values, name: N, found: OptionSource | undefined): void {
   const spec: OptionSpec = OPTION_TABLE[name];
   if (found === undefined) {
     if (spec.fallback !== undefined) values[name] = spec.fallback as Values[N];
@@ -274,7 +278,7 @@ function toOptions(values: Values, foundingOptions: KvdOptions['foundingOptions'
     },
     chaosSeed: values['chaos-seed'] ?? null,
   };
-  checkTogether(options);
+  checkCombinations(options);
   return options;
 }
 
@@ -292,7 +296,7 @@ function required<N extends OptionName>(values: Values, name: N): NonNullable<Va
 }
 
 /** Checks options that depend on each other. */
-function checkTogether(options: KvdOptions): void {
+function checkCombinations(options: KvdOptions): void {
   const { tickMs, heartbeatMs, electionTimeoutMs, alpha, inFlightSlots } = options;
 
   demand(tickMs <= heartbeatMs, `--tick-ms (${tickMs}) must not be above --heartbeat-ms (${heartbeatMs})`);

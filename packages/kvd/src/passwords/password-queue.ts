@@ -10,7 +10,7 @@ import { remember } from '../basics.js';
 import type { Task } from './password-thread.js';
 
 /** The client that sent a password: its address and its connection. */
-export interface Sender {
+export interface PasswordClient {
   readonly address: string;
   readonly connection: object;
   /** Registers a callback for when the result is no longer wanted. */
@@ -24,7 +24,7 @@ interface Job {
   isWanted: boolean;
 }
 
-type Line = Map<object, Job[]>;
+type NetworkQueue = Map<object, Job[]>;
 type Thread = Pick<Worker, 'on' | 'postMessage' | 'terminate' | 'unref'>;
 
 /** The queue limit. The last request in a full queue waits about six seconds. */
@@ -40,7 +40,7 @@ export class PasswordQueue {
   #running: Job | null = null;
   #waiting = 0;
   /** The networks, in round-robin order. */
-  readonly #byNetwork = new Map<string, Line>();
+  readonly #byNetwork = new Map<string, NetworkQueue>();
   /** When each network last sent a wrong password. Networks that may be guessing passwords are shed first. */
   readonly #wrongMs = new Map<string, number>();
 
@@ -49,17 +49,17 @@ export class PasswordQueue {
   }
 
   /** @throws KvdError KVD_OVERLOADED */
-  async hash(password: string, sender: Sender): Promise<string> {
-    return String(await this.#do({ type: 'hash', password }, sender));
+  async hash(password: string, client: PasswordClient): Promise<string> {
+    return String(await this.#enqueue({ type: 'hash', password }, client));
   }
 
   /**
    * Whether the password matches the hash. `hash` is null if there is no stored hash.
    * @throws KvdError KVD_OVERLOADED
    */
-  async check(password: string, hash: string | null, sender: Sender): Promise<boolean> {
-    const isRight = (await this.#do({ type: 'check', password, hash }, sender)) === true;
-    const network = networkOf(sender.address);
+  async check(password: string, hash: string | null, client: PasswordClient): Promise<boolean> {
+    const isRight = (await this.#enqueue({ type: 'check', password, hash }, client)) === true;
+    const network = networkOf(client.address);
     if (isRight) this.#wrongMs.delete(network);
     else remember(this.#wrongMs, network, performance.now());
     return isRight;
@@ -71,30 +71,30 @@ export class PasswordQueue {
     await thread?.terminate();
   }
 
-  #do(task: Task, { address, connection, whenGone }: Sender): Promise<string | boolean> {
+  #enqueue(task: Task, { address, connection, whenGone }: PasswordClient): Promise<string | boolean> {
     return new Promise((resolve, reject) => {
       const job: Job = { task, resolve, reject, isWanted: true };
       whenGone(() => {
         job.isWanted = false;
       });
       const network = networkOf(address);
-      const line: Line = this.#byNetwork.get(network) ?? new Map();
-      this.#byNetwork.set(network, line);
-      line.set(connection, [...(line.get(connection) ?? []), job]);
+      const queue: NetworkQueue = this.#byNetwork.get(network) ?? new Map();
+      this.#byNetwork.set(network, queue);
+      queue.set(connection, [...(queue.get(connection) ?? []), job]);
       this.#waiting += 1;
-      if (this.#waiting > WAITING_MAX) this.#turnAway();
+      if (this.#waiting > WAITING_MAX) this.#shedLoad();
       this.#next();
     });
   }
 
-  #turnAway(): void {
+  #shedLoad(): void {
     const isSuspect = (network: string): boolean =>
       performance.now() - (this.#wrongMs.get(network) ?? Number.NEGATIVE_INFINITY) < SUSPECT_MS;
-    const countIn = (line: Line, network: string): number =>
-      countOf(line) + (isSuspect(network) ? WAITING_MAX : 0);
-    const [network, line] = longest(this.#byNetwork, countIn);
-    const [connection] = longest(line, ({ length }) => length);
-    const job = this.#take(network, line, connection, 'last');
+    const countIn = (queue: NetworkQueue, network: string): number =>
+      countOf(queue) + (isSuspect(network) ? WAITING_MAX : 0);
+    const [network, queue] = longest(this.#byNetwork, countIn);
+    const [connection] = longest(queue, ({ length }) => length);
+    const job = this.#take(network, queue, connection, 'last');
     job?.reject(new KvdError('KVD_OVERLOADED', 'too many passwords wait to be checked; try again'));
   }
 
@@ -102,9 +102,9 @@ export class PasswordQueue {
     if (this.#running !== null) return;
     const [first] = this.#byNetwork;
     if (first === undefined) return;
-    const [network, line] = first;
-    const [connection] = [...line.keys()];
-    const job = connection && this.#take(network, line, connection, 'first');
+    const [network, queue] = first;
+    const [connection] = [...queue.keys()];
+    const job = connection && this.#take(network, queue, connection, 'first');
     if (!job) return;
     if (!job.isWanted) {
       job.reject(new KvdError('KVD_TIMEOUT', 'nobody waits for this password any more'));
@@ -117,17 +117,17 @@ export class PasswordQueue {
   }
 
   /** Removes a job. Taking the first one also moves its connection and network to the back of the round-robin order. */
-  #take(network: string, line: Line, connection: object, which: 'first' | 'last'): Job | undefined {
-    const jobs = line.get(connection) ?? [];
+  #take(network: string, queue: NetworkQueue, connection: object, which: 'first' | 'last'): Job | undefined {
+    const jobs = queue.get(connection) ?? [];
     const job = which === 'first' ? jobs.shift() : jobs.pop();
     this.#waiting -= 1;
     if (which === 'first' || jobs.length === 0) {
-      line.delete(connection);
-      if (jobs.length > 0) line.set(connection, jobs);
+      queue.delete(connection);
+      if (jobs.length > 0) queue.set(connection, jobs);
     }
-    if (which === 'first' || line.size === 0) {
+    if (which === 'first' || queue.size === 0) {
       this.#byNetwork.delete(network);
-      if (line.size > 0) this.#byNetwork.set(network, line);
+      if (queue.size > 0) this.#byNetwork.set(network, queue);
     }
     return job;
   }
@@ -143,16 +143,16 @@ export class PasswordQueue {
     return thread;
   }
 
-  #end(tell: (job: Job) => void): void {
+  #end(settle: (job: Job) => void): void {
     const job = this.#running;
     this.#running = null;
-    if (job !== null) tell(job);
+    if (job !== null) settle(job);
     this.#next();
   }
 }
 
-function countOf(line: Line): number {
-  return [...line.values()].reduce((sum, { length }) => sum + length, 0);
+function countOf(queue: NetworkQueue): number {
+  return [...queue.values()].reduce((sum, { length }) => sum + length, 0);
 }
 
 /** The entry with the highest count. Ties go to the latest, because the others have waited longer. */

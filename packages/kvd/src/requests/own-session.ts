@@ -70,9 +70,9 @@ export class OwnSession {
     if (session === null) return this.#send(leftMs, encode(NO_ORIGIN), client);
     // A command that is too large throws here, before it gets a number.
     const command = encode(session.tell());
-    const place = session.number();
+    const sequenceNumber = session.number();
     const response = await this.#send(leftMs, command, client);
-    place.state = 'known';
+    sequenceNumber.state = 'known';
     if (errorIn(response)?.code !== 'KVD_SESSION_EXPIRED') {
       if (response.type === 'result') session.used(nowMs);
       return response;
@@ -90,7 +90,7 @@ export class OwnSession {
    * is at its session limit.
    */
   async #open(timeoutMs: number, client?: Socket): Promise<Response | null> {
-    this.#opening ??= this.#askForOne();
+    this.#opening ??= this.#openSession();
     let endWait = (): void => undefined;
     const givenUp = new Promise<Response>((resolve) => {
       const giveUp = (): void => resolve(notDone('no leader took the request in time'));
@@ -109,7 +109,7 @@ export class OwnSession {
       : notDone('it is not known whether a session was opened');
   }
 
-  async #askForOne(): Promise<Response> {
+  async #openSession(): Promise<Response> {
     const command = encodeCommand({ type: 'open-session' });
     const response = await this.#send(OPEN_MS, command);
     this.#opening = null;

@@ -8,7 +8,7 @@ import { Requester } from './requester.js';
  * The cache is bounded because unauthenticated clients can send any number of tokens. Beyond this size, idle Requesters
  * are evicted.
  */
-const KEPT_MAX = 1_024;
+const CACHED_MAX = 1_024;
 
 export class Requesters {
   readonly #replica: Pick<ReplicaApi, 'request' | 'forgetSink'>;
@@ -40,7 +40,7 @@ export class Requesters {
   }
 
   #dropIdle(): void {
-    if (this.#byToken.size <= KEPT_MAX) return;
+    if (this.#byToken.size <= CACHED_MAX) return;
     const idle = [...this.#byToken].filter(([, requester]) => requester.isIdle);
     // Prefer to keep Requesters that have a session: a new session would count against the cluster's limit, and their
     // tokens are known to be valid.

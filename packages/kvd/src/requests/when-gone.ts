@@ -5,13 +5,13 @@
  */
 import type { Socket } from 'node:net';
 
-const SOON_MS = 1_000;
+const GRACE_MS = 1_000;
 
 /** Calls `giveUp` after the client has been disconnected for the grace period. Returns a function that cancels this. */
 export function whenGone(client: Socket | undefined, giveUp: () => void): () => void {
   let timer: NodeJS.Timeout | undefined;
   const onClose = (): void => {
-    timer = setTimeout(giveUp, SOON_MS);
+    timer = setTimeout(giveUp, GRACE_MS);
   };
   if (client?.destroyed) onClose();
   else client?.once('close', onClose);

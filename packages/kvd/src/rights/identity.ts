@@ -10,19 +10,19 @@ import { isLoopback } from '../network/loopback.js';
 import { clientIn } from '../tls/credentials.js';
 
 /** The identity established by the certificate of a connection. */
-interface Proof {
+interface ConnectionIdentity {
   readonly token: TokenId;
   /** Only replicas have server certificates issued by the CA. */
   readonly isReplica: boolean;
 }
 
-const NOBODY: Proof = { token: NO_TOKEN, isReplica: false };
-const proofs = new WeakMap<TLSSocket, Proof>();
+const ANONYMOUS: ConnectionIdentity = { token: NO_TOKEN, isReplica: false };
+const identities = new WeakMap<TLSSocket, ConnectionIdentity>();
 
 /** A token in the header takes precedence over the name in the certificate. */
 export function tokenOf({ headers, socket }: IncomingMessage): TokenId {
   const shown = bearerOf(headers.authorization);
-  return shown === NO_TOKEN ? proofOf(socket).token : shown;
+  return shown === NO_TOKEN ? identityOf(socket).token : shown;
 }
 
 /**
@@ -30,27 +30,27 @@ export function tokenOf({ headers, socket }: IncomingMessage): TokenId {
  * not required, every program on this machine could impersonate a replica anyway.
  */
 export function mayJoin({ socket }: IncomingMessage, requiresTls: boolean): boolean {
-  return proofOf(socket).isReplica || (!requiresTls && isLoopback(socket.remoteAddress ?? ''));
+  return identityOf(socket).isReplica || (!requiresTls && isLoopback(socket.remoteAddress ?? ''));
 }
 
 /** The token that the certificate of a connection maps to. */
 export function certificateTokenOf(socket: Socket): TokenId {
-  return proofOf(socket).token;
+  return identityOf(socket).token;
 }
 
-function proofOf(socket: Socket): Proof {
-  if (!(socket instanceof TLSSocket)) return NOBODY;
-  let proof = proofs.get(socket);
-  if (proof === undefined) {
-    proof = readProof(socket);
-    proofs.set(socket, proof);
+function identityOf(socket: Socket): ConnectionIdentity {
+  if (!(socket instanceof TLSSocket)) return ANONYMOUS;
+  let identity = identities.get(socket);
+  if (identity === undefined) {
+    identity = readIdentity(socket);
+    identities.set(socket, identity);
   }
-  return proof;
+  return identity;
 }
 
-function readProof(socket: TLSSocket): Proof {
+function readIdentity(socket: TLSSocket): ConnectionIdentity {
   const certificate = socket.authorized ? socket.getPeerX509Certificate() : undefined;
-  if (certificate === undefined) return NOBODY;
+  if (certificate === undefined) return ANONYMOUS;
   const client = clientIn(certificate);
   return {
     token: client === null ? NO_TOKEN : datedCertificateIdOf(client, Date.parse(certificate.validFrom)),

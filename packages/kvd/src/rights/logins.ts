@@ -16,9 +16,9 @@ import {
   tokenIdOf,
 } from '@kvd/protocol';
 import { remember } from '../basics.js';
-import { PasswordQueue, type Sender } from '../passwords/password-queue.js';
+import { PasswordQueue, type PasswordClient } from '../passwords/password-queue.js';
 import type { Requester } from '../requests/requester.js';
-import { LoginSigner, readProof } from './login-proofs.js';
+import { LoginSigner, verifyLoginToken } from './login-tokens.js';
 
 /**
  * The lifetime of a login token. On a replica where it is in use, it expires only after being unused for this long
@@ -30,7 +30,7 @@ const HASH_KEY_BYTES = 32;
 const TIMEOUT_MS = 5_000;
 
 /** Limits concurrent queries to the leader, since unauthenticated clients can present any number of login tokens. */
-const ASKING_MAX = 64;
+const QUERIES_MAX = 64;
 
 /** Asks the leader whether authentication is enabled, and what permissions the request's token has. */
 export const WHO_AM_I = {
@@ -52,7 +52,7 @@ export interface LoginState {
   passwordOf(name: string): Password | null;
 }
 
-interface Checked {
+interface VerifiedLogin {
   readonly login: TokenId;
   /** The keys that were valid at the time of the check. */
   readonly keys: Uint8Array;
@@ -65,17 +65,17 @@ export class Logins {
   /** Sends requests with the replica's own permissions. */
   readonly #own: Pick<Requester, 'request'>;
   readonly #passwords: PasswordQueue;
-  readonly #checked = new Map<string, Checked>();
+  readonly #checked = new Map<string, VerifiedLogin>();
   /** A fast keyed hash (HMAC) of each verified password, by password id. Its key exists only in this process. */
-  readonly #right = new Map<TokenId, Buffer>();
+  readonly #verifiedHashes = new Map<TokenId, Buffer>();
   /**
    * In-flight checks by user and password, for deduplication: many clients of one user reconnect at once when a replica
    * stops.
    */
-  readonly #underWay = new Map<string, Promise<boolean>>();
+  readonly #inFlight = new Map<string, Promise<boolean>>();
   readonly #ownKey = randomBytes(HASH_KEY_BYTES);
   readonly #signer = new LoginSigner();
-  #asking = 0;
+  #queries = 0;
 
   constructor(
     state: () => LoginState | null,
@@ -91,67 +91,68 @@ export class Logins {
    * Returns the id of the token or user that the login token stands for. If it is invalid, returns an id that matches
    * no user.
    */
-  idOf(proof: string): TokenId | Promise<TokenId> {
-    const nobody = tokenIdOf(proof);
-    const known = this.#check(proof);
-    if (known !== null) return known === 'ended' ? nobody : known;
-    if (this.#state() === null) return nobody;
+  idOf(loginToken: string): TokenId | Promise<TokenId> {
+    const invalidId = tokenIdOf(loginToken);
+    const known = this.#check(loginToken);
+    if (known !== null) return known === 'ended' ? invalidId : known;
+    if (this.#state() === null) return invalidId;
     // The local state may not have the signing replica's public key yet.
-    return this.#askAgain(proof, nobody);
+    return this.#recheckAfterCatchUp(loginToken, invalidId);
   }
 
   /**
    * @throws KvdError if the validity cannot be determined now. Reporting the token as invalid would make the client log
    *   in again needlessly.
    */
-  async #askAgain(proof: string, nobody: TokenId): Promise<TokenId> {
-    if (this.#asking >= ASKING_MAX)
+  async #recheckAfterCatchUp(loginToken: string, invalidId: TokenId): Promise<TokenId> {
+    if (this.#queries >= QUERIES_MAX)
       throw new KvdError('KVD_OVERLOADED', 'too many others are being judged; try again');
-    this.#asking += 1;
+    this.#queries += 1;
     try {
       await this.#catchUp();
     } catch {
       throw new KvdError('KVD_UNAVAILABLE', 'no leader could say whether this login counts');
     } finally {
-      this.#asking -= 1;
+      this.#queries -= 1;
     }
-    const known = this.#check(proof);
-    return known === null || known === 'ended' ? nobody : known;
+    const known = this.#check(loginToken);
+    return known === null || known === 'ended' ? invalidId : known;
   }
 
   /**
    * Returns a login token for the user, or null if the password is wrong or the user does not exist.
    * @throws KvdError KVD_OVERLOADED if too many logins are in progress
    */
-  async logIn(name: string, password: string, sender: Sender): Promise<string | null> {
+  async logIn(name: string, password: string, sender: PasswordClient): Promise<string | null> {
     await this.#catchUp();
-    const kept = this.#hasState().passwordOf(name);
-    if (kept === null || !this.#isRight(kept, password)) {
-      if (!(await this.#checkOnce(name, password, kept?.hash ?? null, sender)) || kept === null) return null;
-      remember(this.#right, kept.login, this.#fastHash(password));
+    const stored = this.#requireState().passwordOf(name);
+    if (stored === null || !this.#matchesCachedHash(stored, password)) {
+      if (!(await this.#checkOnce(name, password, stored?.hash ?? null, sender)) || stored === null)
+        return null;
+      remember(this.#verifiedHashes, stored.login, this.#fastHash(password));
     }
     await this.#publishKey();
-    return this.#signer.sign(kept.login, Date.now() + LOGIN_MS);
+    return this.#signer.sign(stored.login, Date.now() + LOGIN_MS);
   }
 
-  #checkOnce(name: string, password: string, hash: string | null, sender: Sender): Promise<boolean> {
+  #checkOnce(name: string, password: string, hash: string | null, sender: PasswordClient): Promise<boolean> {
     const what = `${name}\0${hash}\0${this.#fastHash(password).toString('hex')}`;
-    const underWay = this.#underWay.get(what);
-    if (underWay !== undefined) return underWay;
+    const inFlight = this.#inFlight.get(what);
+    if (inFlight !== undefined) return inFlight;
     // Other clients may be waiting for this check even after this one disconnects.
     const checking = this.#passwords
       .check(password, hash, { ...sender, whenGone: () => undefined })
-      .finally(() => this.#underWay.delete(what));
-    this.#underWay.set(what, checking);
+      .finally(() => this.#inFlight.delete(what));
+    this.#inFlight.set(what, checking);
     return checking;
   }
 
   /** @throws KvdError KVD_OVERLOADED */
-  async newPassword(password: string, sender: Sender): Promise<Password> {
+  async newPassword(password: string, sender: PasswordClient): Promise<Password> {
     const hash = await this.#passwords.hash(password, sender);
     const login = randomBytes(ID_BYTES).toString('hex');
     // A user who has just been given a password usually logs in soon, and often on this replica.
-    remember(this.#right, login, this.#fastHash(password));
+    remember(this.#verifiedHashes, login, this.#fastHash(password));
     return { hash, login };
   }
 
@@ -159,24 +160,24 @@ export class Logins {
     return this.#passwords.close();
   }
 
-  #check(proof: string): TokenId | 'ended' | null {
+  #check(loginToken: string): TokenId | 'ended' | null {
     const keys = this.#state()?.loginKeys;
     if (keys === undefined) return null;
     const nowMs = Date.now();
-    let checked = this.#checked.get(proof);
+    let checked = this.#checked.get(loginToken);
     if (checked?.keys !== keys) {
-      const read = readProof(proof, keys);
+      const read = verifyLoginToken(loginToken, keys);
       if (read === null) return null;
       checked = { untilMs: checked?.untilMs ?? read.untilMs, login: read.login, keys };
     }
     if (checked.untilMs <= nowMs) return 'ended';
     checked.untilMs = Math.max(checked.untilMs, nowMs + LOGIN_MS);
-    remember(this.#checked, proof, checked);
+    remember(this.#checked, loginToken, checked);
     return checked.login;
   }
 
-  #isRight({ login }: Password, password: string): boolean {
-    const right = this.#right.get(login);
+  #matchesCachedHash({ login }: Password, password: string): boolean {
+    const right = this.#verifiedHashes.get(login);
     return right !== undefined && timingSafeEqual(right, this.#fastHash(password));
   }
 
@@ -186,14 +187,14 @@ export class Logins {
 
   /** Publishes this replica's public key, so that all replicas can verify what it signs. */
   async #publishKey(): Promise<void> {
-    if (this.#signer.isKnownBy(this.#hasState().loginKeys)) return;
+    if (this.#signer.isKnownBy(this.#requireState().loginKeys)) return;
     const name = Buffer.concat([Buffer.from('login key '), randomBytes(ID_BYTES)]);
     orThrow(
       await this.#own.request(
         onlyOnce(name, { type: 'login-key', origin: NO_ORIGIN, key: this.#signer.publicKey }),
       ),
     );
-    if (!this.#signer.isKnownBy(this.#hasState().loginKeys))
+    if (!this.#signer.isKnownBy(this.#requireState().loginKeys))
       throw new KvdError('KVD_UNAVAILABLE', 'rights have just changed; try again');
   }
 
@@ -202,7 +203,7 @@ export class Logins {
     orThrow(await this.#own.request(WHO_AM_I));
   }
 
-  #hasState(): LoginState {
+  #requireState(): LoginState {
     const state = this.#state();
     if (state === null)
       throw new KvdError('KVD_UNAVAILABLE', 'a witness knows no passwords: ask another member');

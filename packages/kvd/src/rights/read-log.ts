@@ -5,7 +5,7 @@
 import {
   bytesField,
   KvdError,
-  type Need,
+  type RequiredPermission,
   needsOfRequest,
   needsOfWatch,
   range,
@@ -41,7 +41,7 @@ export class ReadLog {
     this.#note(token, remoteAddress, needsOfWatch(request));
   }
 
-  #note(token: TokenId, remoteAddress: string, needs: readonly Need[]): void {
+  #note(token: TokenId, remoteAddress: string, needs: readonly RequiredPermission[]): void {
     const keys = needs.flatMap((need) => {
       if (!('access' in need) || need.access !== 'read') return [];
       if (need.type === 'key') return [bytesField('key', need.key)];

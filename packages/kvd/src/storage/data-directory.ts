@@ -9,8 +9,8 @@ import type { FoundingReplica, Trace } from '@kvd/replica';
 import { DirectoryError, type DirectoryErrorKind, type OpenedDirectory, openDirectory } from '@kvd/store';
 import { EXIT, type ExitCode, StartError } from '../exit-codes.js';
 import { warnLoudly } from '../log/warn.js';
-import type { StartDoor } from '../http/start-door.js';
-import { areMembers, askAll, type Cluster, findCluster } from '../network/joining.js';
+import type { StartupListener } from '../http/startup-listener.js';
+import { areMembers, queryAll, type Cluster, findCluster } from '../network/joining.js';
 import {
   describePeers,
   NO_ADDRESS,
@@ -56,11 +56,11 @@ export async function openDataDirectory(
   options: KvdOptions,
   trace: Trace,
   certificates: Certificates | null,
-  door: Pick<StartDoor, 'onWait' | 'step'>,
+  startupListener: Pick<StartupListener, 'onWait' | 'step'>,
 ): Promise<DataDirectory> {
   const { id: replicaId, peers, join, witness, ephemeral } = options;
   const founding = peers !== null ? describePeers(peers) : join !== null ? '' : null;
-  const patience = { onWait: door.onWait };
+  const patience = { onWait: startupListener.onWait };
   const request = { replicaId, reserve: !ephemeral, patience, ...(witness !== null && { witness }) };
   const open = (list: string | null): Promise<OpenedDirectory> =>
     openDirectory(options.dataDirectory, { ...request, founding: list });
@@ -81,17 +81,17 @@ export async function openDataDirectory(
       { what },
       `replica ${replicaId}, ${options.dataDirectory}: ${what}`,
     );
-  door.step = 'looks for the cluster that it joins';
+  startupListener.step = 'looks for the cluster that it joins';
   if (opened.isNew) trace.event('info', 'directory-formatted', { ...opened.identity });
   try {
-    return await introduce(opened, options, trace, certificates);
+    return await resolveMembership(opened, options, trace, certificates);
   } catch (error) {
     await opened.close();
     throw error instanceof DirectoryError ? startError(error, options) : error;
   }
 }
 
-async function introduce(
+async function resolveMembership(
   opened: OpenedDirectory,
   options: KvdOptions,
   trace: Trace,
@@ -106,9 +106,9 @@ async function introduce(
   const member = known.find((each) => each.id === id);
   const address = ownAddress(options, founder, member?.address);
   const given = options.peers ?? [];
-  const addressToday = (each: PeerAddress): string =>
+  const currentAddress = (each: PeerAddress): string =>
     each.id === id ? address : (given.find((peer) => peer.id === each.id)?.address ?? each.address);
-  const founding = written?.map((each) => ({ ...each, address: addressToday(each) })) ?? null;
+  const founding = written?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
   warnOfIgnored(options, configuration, trace);
   warnOfOldAddress(options, address, trace);
   const cluster =
@@ -183,20 +183,20 @@ function warnOfOldAddress({ id, address, listen }: KvdOptions, kept: string, tra
  */
 async function clusterToJoin(
   { join, dataDirectory }: KvdOptions,
-  knowsSomebody: boolean,
+  knowsPeers: boolean,
   trace: Trace,
   certificates: Certificates | null,
 ): Promise<Cluster | null> {
   if (join === null) {
-    if (knowsSomebody) return null;
+    if (knowsPeers) return null;
     const message = `${dataDirectory} joined a cluster and knows none of its members yet: --join must be given again`;
     throw new StartError(EXIT.badUsage, message);
   }
   trace.event('info', 'joining', { asked: join });
-  if (!knowsSomebody) return findCluster(join, trace, certificates);
-  const tell = (address: string, reason: string): void =>
+  if (!knowsPeers) return findCluster(join, trace, certificates);
+  const onProblem = (address: string, reason: string): void =>
     trace.event('info', 'join-unanswered', { address, reason });
-  return askAll(join, tell, certificates);
+  return queryAll(join, onProblem, certificates);
 }
 
 function startError(error: unknown, options: KvdOptions): StartError {

@@ -17,8 +17,8 @@ import { parseAddress } from '../options/addresses.js';
 import {
   type Credentials,
   expiryOf,
-  type Fault,
-  faultsOf,
+  type CertificateProblem,
+  certificateProblemsOf,
   isTrusted,
   parseCredentials,
   type Pems,
@@ -30,7 +30,7 @@ import type { Revocations } from './revocations.js';
 // Tracks the open connections whose peer presented a certificate. A connection is closed when its certificate expires
 // or is revoked, or when its CA is no longer trusted.
 
-class ProvenConnections {
+class CertifiedConnections {
   /** The connections, with the expiration times of their certificates. */
   readonly #endsMs = new Map<TLSSocket, number>();
   readonly #onEnded: (socket: TLSSocket, reason: string) => void;
@@ -87,7 +87,7 @@ interface TlsReport {
 }
 
 /** The TLS status that a replica reports. */
-export interface TlsFacts extends TlsReport {
+export interface TlsStatus extends TlsReport {
   /** Open connections without TLS. They will be closed once TLS is required. */
   readonly plainConnections: number;
 }
@@ -95,7 +95,7 @@ export interface TlsFacts extends TlsReport {
 /**
  * How often the files are read. They may be partially written, so they are used only when two consecutive reads match.
  */
-const LOOK_MS = 1_000;
+const POLL_MS = 1_000;
 const PARTS = ['cert', 'key', 'ca'] as const;
 type Part = (typeof PARTS)[number];
 
@@ -110,7 +110,7 @@ export class Certificates implements PeerTls {
   /** The contents of the files at the last poll, or the error from reading them. */
   #seen: string;
   /** The value of `seen` when the files were last accepted or rejected. */
-  #judged: string;
+  #evaluated: string;
   /** Why new files are not used, or empty. */
   #refused = '';
   #onRenewed: (pems: Pems) => void = () => undefined;
@@ -120,7 +120,7 @@ export class Certificates implements PeerTls {
   #revocations: Revocations | null = null;
   /** The text of the revocation list that was loaded last. */
   #crl = '';
-  readonly #proven = new ProvenConnections((socket, reason) => {
+  readonly #certified = new CertifiedConnections((socket, reason) => {
     this.#trace.event('warn', 'tls-connection-ended', { remoteAddress: socket.remoteAddress, reason });
   });
 
@@ -132,7 +132,7 @@ export class Certificates implements PeerTls {
       const pems = { cert: read('cert', paths), key: read('key', paths), ca: read('ca', paths) };
       this.#credentials = parseCredentials(pems, paths);
       this.#context = createSecureContext(pems);
-      this.#seen = this.#judged = JSON.stringify(pems);
+      this.#seen = this.#evaluated = JSON.stringify(pems);
     } catch (error) {
       throw badUsage(messageOf(error), { cause: error });
     }
@@ -161,7 +161,7 @@ export class Certificates implements PeerTls {
 
   /** Tracks a connection, so that it is closed when its peer's certificate becomes invalid. */
   follow(socket: TLSSocket): void {
-    this.#proven.add(socket);
+    this.#certified.add(socket);
   }
 
   /** Returns why a certificate is invalid although its CA is trusted, or null if it is valid. */
@@ -171,7 +171,7 @@ export class Certificates implements PeerTls {
 
   #endUntrusted(): void {
     const nowMs = Date.now();
-    this.#proven.endWhere((certificate) => {
+    this.#certified.endWhere((certificate) => {
       if (!isTrusted(certificate, this.#credentials.authorities, nowMs))
         return 'the CA of its certificate is trusted no more';
       return this.whyRevoked(certificate);
@@ -198,7 +198,7 @@ export class Certificates implements PeerTls {
         { reason },
         `replica ${replicaId}: others refuse it: ${reason}`,
       );
-    this.#timer = setInterval(() => void this.#look(), LOOK_MS);
+    this.#timer = setInterval(() => void this.#poll(), POLL_MS);
     this.#timer.unref();
   }
 
@@ -248,13 +248,13 @@ export class Certificates implements PeerTls {
     return nextMs > Date.now() ? '' : `--tls-crl: the next list was due at ${new Date(nextMs).toISOString()}`;
   }
 
-  #faults(credentials = this.#credentials): readonly Fault[] {
-    return faultsOf(credentials, this.#host, Date.now());
+  #faults(credentials = this.#credentials): readonly CertificateProblem[] {
+    return certificateProblemsOf(credentials, this.#host, Date.now());
   }
 
-  async #look(): Promise<void> {
-    this.#proven.endExpired(Date.now());
-    await this.#lookForRevocations();
+  async #poll(): Promise<void> {
+    this.#certified.endExpired(Date.now());
+    await this.#pollRevocations();
     const { paths } = this.settings;
     const found = await Promise.all(
       PARTS.map((part) =>
@@ -266,11 +266,11 @@ export class Certificates implements PeerTls {
     const text = failed?.message ?? JSON.stringify({ cert, key, ca });
     const isSettled = text === this.#seen;
     this.#seen = text;
-    if (!isSettled || text === this.#judged) return;
-    this.#judged = text;
+    if (!isSettled || text === this.#evaluated) return;
+    this.#evaluated = text;
     try {
       if (failed !== undefined) throw failed;
-      this.#take({ cert, key, ca });
+      this.#install({ cert, key, ca });
     } catch (error) {
       const reason = messageOf(error);
       this.#refused = `the new files are not used: ${reason}`;
@@ -279,7 +279,7 @@ export class Certificates implements PeerTls {
   }
 
   /** A partially written list has no valid signature, and is read again at the next poll. */
-  async #lookForRevocations(): Promise<void> {
+  async #pollRevocations(): Promise<void> {
     const { crl } = this.settings.paths;
     if (crl === undefined) return;
     try {
@@ -297,7 +297,7 @@ export class Certificates implements PeerTls {
   }
 
   /** @throws Error if the files are unusable, or have a problem that the current ones do not */
-  #take(pems: Pems): void {
+  #install(pems: Pems): void {
     const next = parseCredentials(pems, this.settings.paths);
     const present = new Set(this.#faults().map(({ kind }) => kind));
     const worse = this.#faults(next).find(({ kind }) => !present.has(kind));

@@ -25,7 +25,7 @@ export interface Credentials {
 }
 
 /** A reason why others reject a certificate. */
-export interface Fault {
+export interface CertificateProblem {
   readonly kind: 'dates' | 'issuer' | 'purpose' | 'host';
   readonly reason: string;
 }
@@ -62,10 +62,14 @@ function readCertificates(part: 'cert' | 'ca', pems: Pems, paths: TlsPaths): X50
 }
 
 /** Returns the problems that make others reject this replica's certificate when it advertises `host`. */
-export function faultsOf(credentials: Credentials, host: string, nowMs: number): readonly Fault[] {
+export function certificateProblemsOf(
+  credentials: Credentials,
+  host: string,
+  nowMs: number,
+): readonly CertificateProblem[] {
   const [own] = credentials.chain;
-  const faults: Fault[] = [];
-  const add = (kind: Fault['kind'], reason: string) => faults.push({ kind, reason });
+  const faults: CertificateProblem[] = [];
+  const add = (kind: CertificateProblem['kind'], reason: string) => faults.push({ kind, reason });
   const { startsMs, endsMs } = validityOf(credentials);
   if (nowMs >= endsMs) add('dates', `the certificate expired at ${new Date(endsMs).toISOString()}`);
   else if (nowMs < startsMs)

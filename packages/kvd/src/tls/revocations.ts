@@ -38,7 +38,7 @@ export function readRevocations(pem: string, authorities: readonly X509Certifica
     has: (certificate) =>
       lists.some(
         ({ authority, serials }) =>
-          certificate.checkIssued(authority) && serials.has(plain(certificate.serialNumber)),
+          certificate.checkIssued(authority) && serials.has(normalizeSerial(certificate.serialNumber)),
       ),
   };
 }
@@ -52,7 +52,9 @@ function readList(der: Buffer, authorities: readonly X509Certificate[]): List {
     authority,
     nextMs: nextUpdate?.getTime().getTime() ?? Number.POSITIVE_INFINITY,
     serials: new Set(
-      revokedCertificates.map(({ userCertificate }) => plain(Buffer.from(userCertificate).toString('hex'))),
+      revokedCertificates.map(({ userCertificate }) =>
+        normalizeSerial(Buffer.from(userCertificate).toString('hex')),
+      ),
     ),
   };
 }
@@ -65,6 +67,6 @@ function hasSigned({ publicKey }: X509Certificate, crl: CertificateList): boolea
 }
 
 /** Serial numbers may be written with or without leading zeros. */
-function plain(serial: string): string {
+function normalizeSerial(serial: string): string {
   return serial.toLowerCase().replace(/^0+/, '');
 }

@@ -15,7 +15,7 @@ const HANDSHAKE = 0x16;
 /** The error message for a plaintext connection when TLS is required. */
 export const ONLY_TLS = 'this port takes only TLS';
 /** Each address that connects without TLS is logged once, up to this many addresses. */
-const TOLD_MAX = 1_000;
+const LOGGED_ADDRESSES_MAX = 1_000;
 
 interface TlsPortOptions {
   readonly certificates: Certificates;
@@ -33,7 +33,7 @@ export class TlsPort {
   readonly #tls: TlsServer;
   /** Connections that have not been passed to the HTTP server yet, by remote endpoint. */
   readonly #waiting = new Map<string, Socket>();
-  readonly #told = new Set<string>();
+  readonly #loggedAddresses = new Set<string>();
   readonly #served = new WeakSet<Socket>();
   #plain = 0;
 
@@ -64,7 +64,7 @@ export class TlsPort {
     const listeners = server.listeners('connection');
     const serve = (socket: Socket): void => {
       // With TLS this is not the socket object in #waiting, but it has the same remote endpoint.
-      this.#waiting.delete(farEnd(socket));
+      this.#waiting.delete(remoteEndpointOf(socket));
       this.#served.add(socket);
       for (const listener of listeners) Reflect.apply(listener, server, [socket]);
     };
@@ -72,7 +72,7 @@ export class TlsPort {
     server.on('connection', (socket: Socket) => {
       // The HTTP server emits a connection again when it ignores a protocol upgrade.
       if (this.#served.has(socket)) serve(socket);
-      else this.#sort(socket, serve);
+      else this.#detectProtocol(socket, serve);
     });
     this.#tls.on('secureConnection', (socket) => {
       this.#options.certificates.follow(socket);
@@ -107,9 +107,9 @@ export class TlsPort {
     for (const socket of this.#waiting.values()) socket.destroy();
   }
 
-  #sort(socket: Socket, serve: (socket: Socket) => void): void {
+  #detectProtocol(socket: Socket, serve: (socket: Socket) => void): void {
     const { certificates, handshakeMs, refuse } = this.#options;
-    const name = farEnd(socket);
+    const name = remoteEndpointOf(socket);
     this.#waiting.set(name, socket);
     const onError = (): void => void socket.destroy();
     const timer = setTimeout(onError, handshakeMs);
@@ -138,19 +138,20 @@ export class TlsPort {
         socket.resume();
         return;
       }
-      this.#tell(socket.remoteAddress ?? '');
+      this.#logPlainRefused(socket.remoteAddress ?? '');
       refuse(socket, `${ONLY_TLS}: connect by https://, with the CA of the cluster (--tls-ca)`);
       socket.resume();
     });
   }
 
-  #tell(remoteAddress: string): void {
-    if (this.#told.has(remoteAddress) || this.#told.size >= TOLD_MAX) return;
-    this.#told.add(remoteAddress);
+  #logPlainRefused(remoteAddress: string): void {
+    if (this.#loggedAddresses.has(remoteAddress) || this.#loggedAddresses.size >= LOGGED_ADDRESSES_MAX)
+      return;
+    this.#loggedAddresses.add(remoteAddress);
     this.#options.log('warn', 'plain-refused', { remoteAddress });
   }
 }
 
-function farEnd({ remoteAddress = '', remotePort = 0 }: Socket): string {
+function remoteEndpointOf({ remoteAddress = '', remotePort = 0 }: Socket): string {
   return `${remoteAddress} ${remotePort}`;
 }

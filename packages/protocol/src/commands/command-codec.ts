@@ -13,7 +13,7 @@ import {
   PRINCIPAL_BYTES_MAX,
   REASON_BYTES_MAX,
   REQUEST_BYTES_MAX,
-  TENDED_MAX,
+  QUEUE_TIMERS_PER_COMMAND_MAX,
   VALUE_BYTES_MAX,
 } from '../limits.js';
 import {
@@ -67,9 +67,9 @@ import { quotaUpdate } from '../rights/quotas.js';
 import {
   checkTokenName,
   limitsUpdate,
-  moreRights,
-  type MoreRights,
-  NO_MORE,
+  extendedRights,
+  type ExtendedRights,
+  NO_EXTENDED_RIGHTS,
   NO_TOKEN,
   password,
   rangeGrant,
@@ -166,16 +166,16 @@ const chosenLease: Codec<CommandOf<'lease-grant'>> = codec(
 );
 
 /** Absent permissions are encoded as empty. */
-const more: Codec<MoreRights> = {
-  ...moreRights,
-  write: (out, given: MoreRights | undefined) => {
-    const rights = given ?? NO_MORE;
+const more: Codec<ExtendedRights> = {
+  ...extendedRights,
+  write: (out, given: ExtendedRights | undefined) => {
+    const rights = given ?? NO_EXTENDED_RIGHTS;
     for (const role of rights.roles) checkTokenName(role);
-    moreRights.write(out, rights);
+    extendedRights.write(out, rights);
   },
 };
 const somePassword = optional(password);
-const wideCreate: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>> = {
+const createWithRoles: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>> = {
   origin,
   name: tokenName,
   token,
@@ -183,19 +183,19 @@ const wideCreate: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>> = {
   more,
   password: { ...somePassword, write: (out, kept = null) => somePassword.write(out, kept) },
 };
-const wideUpdate = { origin, name: tokenName, rights: rightsUpdate, more };
+const updateWithRoles = { origin, name: tokenName, rights: rightsUpdate, more };
 
 /** An outcome query for a mutation, which must have a session. */
 const outcome: Codec<CommandOf<'outcome'>> = codec(
-  (out, asked) => {
-    checkOrigin({ ...asked, lowestUnanswered: 1 });
-    out.uint(asked.session);
-    out.uint(asked.sequence);
+  (out, query) => {
+    checkOrigin({ ...query, lowestUnanswered: 1 });
+    out.uint(query.session);
+    out.uint(query.sequence);
   },
   (reader) => {
-    const asked = { session: reader.readUint('session'), sequence: reader.readUint('sequence') };
-    checkOrigin({ ...asked, lowestUnanswered: 1 });
-    return { type: 'outcome', ...asked };
+    const query = { session: reader.readUint('session'), sequence: reader.readUint('sequence') };
+    checkOrigin({ ...query, lowestUnanswered: 1 });
+    return { type: 'outcome', ...query };
   },
   2,
 );
@@ -253,8 +253,8 @@ const TYPES: readonly (CommandType | undefined)[] = [
     { origin, journal: journalName, keepEntries: uint('entries to keep'), keepMs: uint('ms to keep') },
     JOURNALS_LEVEL,
   ),
-  type('token-create', 'session', wideCreate, ROLES_LEVEL),
-  type('token-update', 'session', wideUpdate, ROLES_LEVEL),
+  type('token-create', 'session', createWithRoles, ROLES_LEVEL),
+  type('token-update', 'session', updateWithRoles, ROLES_LEVEL),
   type('token-password', 'session', { origin, name: tokenName, password }, ROLES_LEVEL),
   type(
     'token-role',
@@ -277,10 +277,10 @@ const TYPES: readonly (CommandType | undefined)[] = [
     'tend-queues',
     'safe',
     {
-      queues: list('queues', TENDED_MAX, nameCodec('queue')),
+      queues: list('queues', QUEUE_TIMERS_PER_COMMAND_MAX, nameCodec('queue')),
       times: list(
         'times',
-        TENDED_MAX,
+        QUEUE_TIMERS_PER_COMMAND_MAX,
         record<ScheduleTime>('time of a schedule', {
           queue: nameCodec('queue'),
           id: jobId,
@@ -292,8 +292,8 @@ const TYPES: readonly (CommandType | undefined)[] = [
     JOBS_LEVEL,
   ),
   type('compact-programs', 'safe', { revision: uint('revision') }, HISTORY_LEVEL),
-  type('token-create', 'session', { ...wideCreate, quota: quotaUpdate }, QUOTAS_LEVEL),
-  type('token-update', 'session', { ...wideUpdate, quota: quotaUpdate }, QUOTAS_LEVEL),
+  type('token-create', 'session', { ...createWithRoles, quota: quotaUpdate }, QUOTAS_LEVEL),
+  type('token-update', 'session', { ...updateWithRoles, quota: quotaUpdate }, QUOTAS_LEVEL),
   type(
     'token-limit',
     'session',
@@ -365,20 +365,20 @@ function decodeFor(purpose: 'request' | 'log', bytes: Uint8Array): Command {
 }
 
 /** An encoded command, and the token that submitted it. */
-interface Asked {
+interface CommandWithToken {
   readonly token: TokenId;
   readonly command: Uint8Array;
 }
 
 /**
- * Strips the token from a command that is wrapped in an `asked` command, and decodes nothing else. Any other bytes are
+ * Strips the token from a command that is wrapped in an `query` command, and decodes nothing else. Any other bytes are
  * returned unchanged, without a token.
  */
-export function splitAsked(bytes: Uint8Array): Asked {
+export function splitToken(bytes: Uint8Array): CommandWithToken {
   if (bytes[1] === ASKED) {
     const reader = new MsgpackReader(bytes, 'request');
     try {
-      if (readType(reader).name === 'asked') return readAsked(reader);
+      if (readType(reader).name === 'asked') return readCommandWithToken(reader);
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;
     }
@@ -386,8 +386,8 @@ export function splitAsked(bytes: Uint8Array): Asked {
   return { token: NO_TOKEN, command: bytes };
 }
 
-/** Reads what follows the type of an `asked` command. */
-export function readAsked(reader: MsgpackReader): Asked {
+/** Reads what follows the type of an `query` command. */
+export function readCommandWithToken(reader: MsgpackReader): CommandWithToken {
   return { token: token.read(reader), command: readInner(reader, ['asked']) };
 }
 
@@ -514,7 +514,7 @@ function guardable(): Codec<GuardableCommand> {
   );
 }
 
-/** The command inside an `asked` command. It may be as long as any other, apart from the few bytes of the wrapper. */
+/** The command inside an `query` command. It may be as long as any other, apart from the few bytes of the wrapper. */
 function wrapped(): Codec<Uint8Array> {
   return { ...inner('asked'), write: (out, bytes) => out.bin(bytes) };
 }

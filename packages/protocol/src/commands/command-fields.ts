@@ -2,7 +2,7 @@
  * Fields shared by several commands, and their validation, which is the same for encoding and decoding. Errors are
  * KVD_BAD_REQUEST, or KVD_TOO_LARGE if a length exceeds its limit.
  */
-import type { Origin } from './parts.js';
+import type { Origin } from './base-types.js';
 import { KvdError } from '../errors.js';
 import {
   IDEMPOTENCY_KEY_BYTES_MAX,

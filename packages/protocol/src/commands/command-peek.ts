@@ -4,14 +4,14 @@ import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import {
   checkLength,
   type CommandType,
-  readAsked,
+  readCommandWithToken,
   readInner,
   readType,
   typeOfNumber,
 } from './command-codec.js';
 import { readIdempotencyKey, readOrigin, writeOrigin } from './command-fields.js';
 import type { Command, SessionId } from './commands.js';
-import type { Origin } from './parts.js';
+import type { Origin } from './base-types.js';
 import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 
 /** First byte of a MessagePack array of up to 15 values; the low bits are their number. */
@@ -88,7 +88,7 @@ function deepestLevel(bytes: Uint8Array): number {
 
 /** The bytes of the command inside one of these types. The reader has read the type. */
 function readInnerOf(name: Command['type'], reader: MsgpackReader): Uint8Array {
-  if (name === 'asked') return readAsked(reader).command;
+  if (name === 'asked') return readCommandWithToken(reader).command;
   if (name === 'keyed') {
     readIdempotencyKey(reader);
     return readInner(reader, ['keyed', 'asked']);

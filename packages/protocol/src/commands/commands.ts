@@ -7,7 +7,7 @@ import type { ErrorCode } from '../errors.js';
 import type { TxnOperation, TxnOperationResult } from '../operations/operations.js';
 import type { QuotaUpdate } from '../rights/quotas.js';
 import type {
-  MoreRights,
+  ExtendedRights,
   Password,
   RangeGrant,
   RightsUpdate,
@@ -15,9 +15,9 @@ import type {
   TokenRights,
 } from '../rights/tokens.js';
 import type { GUARDABLE_TYPES } from './command-fields.js';
-import type { LeaseId, Origin, Revision, SessionId } from './parts.js';
+import type { LeaseId, Origin, Revision, SessionId } from './base-types.js';
 
-export type * from './parts.js';
+export type * from './base-types.js';
 
 /** Milliseconds on the cluster's clock. Only a leader confirmed by a majority can advance it. */
 export type ClusterMs = number & { readonly _flavour?: 'ClusterMs' };
@@ -149,7 +149,7 @@ type UnguardedCommand =
     }
   /** Compacts the history: discards old versions at or below `revision`. */
   | { readonly type: 'compact'; readonly revision: Revision }
-  /** The same, for the system keyspace only (programs.ts). */
+  /** The same, for the system keyspace only (system-keyspace.ts). */
   | { readonly type: 'compact-programs'; readonly revision: Revision }
   /** Sets how much history the cluster keeps. 0: no bound of that kind. */
   | {
@@ -191,7 +191,7 @@ type UnguardedCommand =
       readonly name: string;
       readonly token: TokenId;
       readonly rights: TokenRights;
-      readonly more?: MoreRights;
+      readonly more?: ExtendedRights;
       readonly password?: Password | null;
       readonly quota?: QuotaUpdate;
     }
@@ -209,7 +209,7 @@ type UnguardedCommand =
       readonly name: string;
       readonly rights: RightsUpdate;
       /** Absent: none. */
-      readonly more?: MoreRights;
+      readonly more?: ExtendedRights;
       /** Absent: unchanged. */
       readonly quota?: QuotaUpdate;
     }

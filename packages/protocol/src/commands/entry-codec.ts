@@ -1,7 +1,7 @@
 /** The binary encoding of an entry, used in results, responses and watch messages. */
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js';
 import { type Codec, codec } from '../msgpack/codec.js';
-import type { Entry } from './parts.js';
+import type { Entry } from './base-types.js';
 import { leaseIdCodec } from './lease-id.js';
 
 const OVERHEAD_BYTES = 64;

@@ -4,7 +4,7 @@
  */
 import { KvdError } from '../errors.js';
 import { type Codec, codec } from '../msgpack/codec.js';
-import type { LeaseId } from './parts.js';
+import type { LeaseId } from './base-types.js';
 import { int64, isInt64 } from './int64.js';
 
 const NUMBER_BITS = 52;

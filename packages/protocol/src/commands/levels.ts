@@ -56,7 +56,7 @@ export const CLUSTER_VERSION_LEVEL = 7;
 /** The cluster version of queues whose jobs the state machine dispatches, and of generated job ids. */
 export const JOBS_LEVEL = 6;
 
-/** From this cluster version on, the history of the system keyspace (programs.ts) has its own compact revision. */
+/** From this cluster version on, the history of the system keyspace (system-keyspace.ts) has its own compact revision. */
 export const HISTORY_LEVEL = 6;
 
 /** From this cluster version on, the history records the cluster's time, and revisions can be looked up by time. */

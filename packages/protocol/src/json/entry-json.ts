@@ -1,6 +1,6 @@
 /** The JSON encoding of keys, values, entries and lease ids; json.ts describes the conventions. */
 import { isUtf8 } from 'node:buffer';
-import type { Entry, LeaseId } from '../commands/parts.js';
+import type { Entry, LeaseId } from '../commands/base-types.js';
 
 export type JsonFields = Readonly<Record<string, unknown>>;
 

@@ -4,7 +4,13 @@
  */
 import type { CrashRecord } from '../queues.js';
 import type { StoredJob } from '../requests/responses.js';
-import { ifWhole, joinJsonMembers, jsonDepth, jsonMembers, parseRecordJson } from './json-scan.js';
+import {
+  ifNonNegativeInteger,
+  joinJsonMembers,
+  jsonDepth,
+  jsonMembers,
+  parseRecordJson,
+} from './json-scan.js';
 import { JsonText, writeJson } from './json-text.js';
 
 const membersOf = (record: Uint8Array): ReadonlyMap<string, string> =>
@@ -53,11 +59,11 @@ export function jobJson(job: StoredJob, more: object = {}): string {
     state: JSON.stringify(state),
     data: record.get('data'),
     attempt: String(attempts > 0 ? Math.min(attempt, attempts) : attempt),
-    attempts: ifWhole(record.get('attempts')),
+    attempts: ifNonNegativeInteger(record.get('attempts')),
     progress: membersOf(job.notes).get('progress'),
     result: validJson(job.result),
     error: state === 'done' ? undefined : validJson(job.error),
-    addedMs: ifWhole(record.get('addedMs')),
+    addedMs: ifNonNegativeInteger(record.get('addedMs')),
     startMs: startMs === 0 ? undefined : String(startMs),
     endMs: endMs === 0 ? undefined : String(endMs),
   };

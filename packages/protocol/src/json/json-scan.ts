@@ -106,7 +106,7 @@ export function joinJsonMembers(
 }
 
 /** Returns a member's JSON if it is a non-negative integer. */
-export function ifWhole(json: string | undefined): string | undefined {
+export function ifNonNegativeInteger(json: string | undefined): string | undefined {
   const number = Number(json);
   return Number.isSafeInteger(number) && number >= 0 ? json : undefined;
 }

@@ -38,9 +38,9 @@ export function writeJson(value: unknown, path: string): string {
   return write(value, path, '', []);
 }
 
-function write(given: unknown, path: string, name: string, around: readonly unknown[]): string {
+function write(given: unknown, path: string, name: string, ancestors: readonly unknown[]): string {
   if (given instanceof JsonText) {
-    const levelsLeft = JSON_DEPTH_MAX - around.length;
+    const levelsLeft = JSON_DEPTH_MAX - ancestors.length;
     if (given.text.length > 2 * levelsLeft && (jsonDepth(given.text) ?? 0) > levelsLeft) throw tooDeep(path);
     return given.text;
   }
@@ -59,9 +59,9 @@ function write(given: unknown, path: string, name: string, around: readonly unkn
   // A value created by JSON.rawJSON(), in later versions of Node.js.
   if ((JSON as { isRawJSON?: (value: unknown) => boolean }).isRawJSON?.(value))
     return (value as { readonly rawJSON: string }).rawJSON;
-  if (around.includes(value)) refuse('it contains itself');
-  if (around.length >= JSON_DEPTH_MAX) throw tooDeep(path);
-  const inside = [...around, value];
+  if (ancestors.includes(value)) refuse('it contains itself');
+  if (ancestors.length >= JSON_DEPTH_MAX) throw tooDeep(path);
+  const inside = [...ancestors, value];
   if (Array.isArray(value))
     return `[${Array.from(value, (each, i) => write(each, `${path}[${i}]`, `${i}`, inside)).join()}]`;
   const prototype: unknown = Object.getPrototypeOf(value);

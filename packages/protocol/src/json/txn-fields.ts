@@ -1,6 +1,6 @@
 /** Parses the JSON fields shared by the conditions and operations of transactions (txn-json.ts). */
 import { checkKey, checkValue } from '../commands/command-fields.js';
-import type { LeaseId } from '../commands/parts.js';
+import type { LeaseId } from '../commands/base-types.js';
 import { parseInt64 } from '../commands/int64.js';
 import { KvdError } from '../errors.js';
 import { KEY_BYTES_MAX } from '../limits.js';

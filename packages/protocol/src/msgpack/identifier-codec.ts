@@ -8,7 +8,7 @@ import { type Codec, codec } from './codec.js';
 
 const IDENTIFIER_BYTES = 16;
 const IDENTIFIER_PATTERN = /^[0-9a-f]{32}$/;
-const REMEMBERED_MAX = 64;
+const CACHED_MAX = 64;
 
 const bytesOf = new Map<string, Uint8Array>();
 /** Most recent first. */
@@ -31,7 +31,7 @@ function identifierBytes(text: string): Uint8Array {
     if (!IDENTIFIER_PATTERN.test(text)) {
       throw new KvdError('KVD_INTERNAL', `an identifier is 32 lower-case hex digits, not '${text}'`);
     }
-    if (bytesOf.size === REMEMBERED_MAX) bytesOf.clear();
+    if (bytesOf.size === CACHED_MAX) bytesOf.clear();
     bytes = Uint8Array.from(Buffer.from(text, 'hex'));
     bytesOf.set(text, bytes);
   }
@@ -43,7 +43,7 @@ function textOf(bytes: Uint8Array): string {
     if (sameBytes(candidate.bytes, bytes)) return candidate.text;
   }
   const text = Buffer.from(bytes.buffer, bytes.byteOffset, IDENTIFIER_BYTES).toString('hex');
-  if (known.length === REMEMBERED_MAX) known.pop();
+  if (known.length === CACHED_MAX) known.pop();
   known.unshift({ bytes: bytes.slice(), text });
   return text;
 }

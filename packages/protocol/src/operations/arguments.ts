@@ -3,7 +3,7 @@
  * numbers.
  */
 import { isUint8Array } from 'node:util/types';
-import type { LeaseId } from '../commands/parts.js';
+import type { LeaseId } from '../commands/base-types.js';
 import { KvdError } from '../errors.js';
 import { KEY_BYTES_MAX, RANGE_END_BYTES_MAX } from '../limits.js';
 import { prefixEnd } from '../prefix.js';
@@ -48,13 +48,13 @@ export const RANGE_OPTIONS: readonly string[] = ['prefix', 'from', 'to'];
  *
  * @throws KvdError KVD_BAD_REQUEST
  */
-export function checkOptions(options: unknown, kept: readonly string[] = []): void {
+export function checkOptions(options: unknown, supported: readonly string[] = []): void {
   // Array.map() passes a number in this position.
   if (typeof options !== 'object' || Array.isArray(options)) return;
   for (const name in options) {
     const isBinding = IS_BINDING.get(name);
     if (isBinding === undefined) throw new BadOption('KVD_BAD_REQUEST', `there is no option '${name}'`);
-    if (!isBinding || kept.includes(name)) continue;
+    if (!isBinding || supported.includes(name)) continue;
     const value = (options as Record<string, unknown>)[name];
     if ((value !== undefined && value !== false) || name === 'ifUnchanged')
       throw new BadOption('KVD_BAD_REQUEST', `this call cannot keep '${name}', so nothing was done`);

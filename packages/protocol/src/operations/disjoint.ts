@@ -1,7 +1,7 @@
 /** Rejects transaction branches that write a key twice, because a revision has only one version of each key. */
 import { KvdError } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
-import type { Need } from '../rights/need.js';
+import type { RequiredPermission } from '../rights/need.js';
 import { needsOfOperation, type TxnOperation } from './operations.js';
 
 interface TextRange {
@@ -11,13 +11,13 @@ interface TextRange {
 }
 
 function isWrite<Type extends 'key' | 'range'>(
-  need: Need,
+  need: RequiredPermission,
   type: Type,
-): need is Extract<Need, { readonly type: Type }> {
+): need is Extract<RequiredPermission, { readonly type: Type }> {
   return need.type === type && 'access' in need && need.access === 'write';
 }
 
-interface Written {
+interface WriteSet {
   readonly keys: readonly string[];
   readonly ranges: readonly TextRange[];
   /**
@@ -28,7 +28,7 @@ interface Written {
 }
 
 /** The keys and ranges that operations write, as key strings for fast comparison. */
-function writtenBy(branch: readonly TxnOperation[]): Written {
+function writeSetOf(branch: readonly TxnOperation[]): WriteSet {
   const keys: string[] = [];
   const ranges: TextRange[] = [];
   const places = new Map<string, TextRange>();
@@ -59,7 +59,7 @@ export function rangesWritten(branch: readonly TxnOperation[]): number {
 export function checkDisjoint(branch: readonly TxnOperation[], rangesMax: number): void {
   // Fast path: most transactions have one operation, and this runs for each of them on every replica.
   if (branch.length < 2) return;
-  const { keys, ranges, places } = writtenBy(branch);
+  const { keys, ranges, places } = writeSetOf(branch);
   if (new Set(keys).size < keys.length) throw changedTwice();
   if (ranges.length > rangesMax)
     throw new KvdError(
@@ -69,7 +69,7 @@ export function checkDisjoint(branch: readonly TxnOperation[], rangesMax: number
   if (ranges.length === 0) return;
   const inOrder = keys.toSorted();
   ranges.forEach((range, i) => {
-    const next = inOrder[placeIn(inOrder, range.from)];
+    const next = inOrder[lowerBound(inOrder, range.from)];
     const isHit = next !== undefined && (range.to === '' || next < range.to);
     const others = [...ranges.slice(0, i), ...places];
     if (isHit || others.some((other) => overlap(range, other))) throw changedTwice();
@@ -77,7 +77,7 @@ export function checkDisjoint(branch: readonly TxnOperation[], rangesMax: number
 }
 
 /** The index of the first key that is not below `from`. */
-function placeIn(keys: readonly string[], from: string): number {
+function lowerBound(keys: readonly string[], from: string): number {
   let [low, high] = [0, keys.length];
   while (low < high) {
     const middle = (low + high) >>> 1;

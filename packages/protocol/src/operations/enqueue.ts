@@ -19,7 +19,7 @@ import { newKey } from '../rights/need.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** The job options that the first version of queues did not have. 0 means not set. */
-export interface JobTerms {
+export interface ExtendedJobOptions {
   readonly priority: number;
   /** The job may not begin before this time, in ms since 1970. */
   readonly startMs: number;
@@ -39,7 +39,7 @@ export interface Enqueue {
   readonly delayMs: number;
   readonly attempts: number;
   readonly backoffMs: number;
-  readonly terms?: JobTerms;
+  readonly terms?: ExtendedJobOptions;
 }
 
 export interface EnqueueDone {
@@ -129,7 +129,7 @@ const plain = {
   attempts: bounded('attempts', 1, JOB_ATTEMPTS_MAX),
   backoffMs: bounded('backoffMs', 0, JOB_DELAY_MS_MAX),
 };
-const terms: Codec<JobTerms> = fieldsOf<JobTerms>({
+const terms: Codec<ExtendedJobOptions> = fieldsOf<ExtendedJobOptions>({
   priority,
   startMs: bounded('startMs', 0, Number.MAX_SAFE_INTEGER),
   attemptTimeoutMs: bounded('attemptTimeoutMs', 0, JOB_DELAY_MS_MAX),

@@ -1,7 +1,7 @@
 /** Reads a key. */
 import { type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec } from '../commands/command-fields.js';
-import type { Entry } from '../commands/parts.js';
+import type { Entry } from '../commands/base-types.js';
 import { entryCodec } from '../commands/entry-codec.js';
 import { entryJson } from '../json/entry-json.js';
 import { readKey } from '../json/txn-fields.js';

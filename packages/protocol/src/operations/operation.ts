@@ -6,7 +6,7 @@
 import type { JsonFields } from '../json/entry-json.js';
 import type { JsonObject } from '../json/json-object.js';
 import type { Codec, Fields } from '../msgpack/codec.js';
-import type { Need } from '../rights/need.js';
+import type { RequiredPermission } from '../rights/need.js';
 
 interface Tagged {
   readonly type: string;
@@ -16,7 +16,7 @@ interface Tagged {
 type Table<T extends Tagged> = Fields<Omit<T, 'type'>> | Codec<T>;
 
 /** One binary encoding of an operation: an array of its type number and its fields. */
-export interface Form<Op extends Tagged> {
+export interface OperationEncoding<Op extends Tagged> {
   /** The number never changes: it is in the logs of running clusters. */
   readonly number: number;
   /** Only commands of this cluster version or higher may contain this encoding (levels.ts). */
@@ -41,12 +41,12 @@ export interface ResultDescription<Result extends Tagged> {
 
 export interface OperationDescription<Op extends Tagged, Result extends Tagged> {
   /** The first matching encoding is used. */
-  readonly forms: readonly Form<Op>[];
+  readonly forms: readonly OperationEncoding<Op>[];
   /**
    * The keys that the operation reads or writes, and the leases that it uses. The required permissions are derived from
    * them. A branch may write each key only once.
    */
-  readonly needs: (operation: Op) => readonly Need[];
+  readonly needs: (operation: Op) => readonly RequiredPermission[];
   readonly result: ResultDescription<Result>;
   /** Its names in JSON, each with the function that parses its fields. */
   readonly json: Readonly<Record<string, (fields: JsonObject) => Op>>;

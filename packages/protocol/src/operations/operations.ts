@@ -6,7 +6,7 @@ import { KvdError } from '../errors.js';
 import type { JsonFields } from '../json/entry-json.js';
 import type { JsonObject } from '../json/json-object.js';
 import { type Codec, codec, typed, Union, type Variants } from '../msgpack/codec.js';
-import type { Need } from '../rights/need.js';
+import type { RequiredPermission } from '../rights/need.js';
 import { type Add, type AddDone, add } from './add.js';
 import { BadOption, checkOptions } from './arguments.js';
 import { type Append, type AppendDone, append } from './append.js';
@@ -77,7 +77,7 @@ function noOperation({ type }: TxnOperation): KvdError {
 }
 
 /** The codec of one encoding of an operation. */
-interface FormBytes {
+interface EncodingCodec {
   readonly number: number;
   readonly level: number;
   /** How many values its array has. */
@@ -86,7 +86,7 @@ interface FormBytes {
   readonly isFor: (operation: TxnOperation) => boolean;
 }
 
-const FORMS: ReadonlyMap<string, readonly FormBytes[]> = new Map(
+const FORMS: ReadonlyMap<string, readonly EncodingCodec[]> = new Map(
   ALL.map(([type, { forms }]) => [
     type,
     forms.map(({ number, level, fields, isFor = () => true }) => {
@@ -96,7 +96,7 @@ const FORMS: ReadonlyMap<string, readonly FormBytes[]> = new Map(
   ]),
 );
 
-function formOf(operation: TxnOperation): FormBytes {
+function formOf(operation: TxnOperation): EncodingCodec {
   const form = FORMS.get(operation.type)?.find(({ isFor }) => isFor(operation));
   if (form !== undefined) return form;
   throw noOperation(operation);
@@ -112,7 +112,7 @@ export function levelOfOperation(operation: TxnOperation): number {
  * commands, so none may decode an operation of a higher version.
  */
 export function operationCodec(level: number): Codec<TxnOperation> {
-  const byNumber: (FormBytes | undefined)[] = [];
+  const byNumber: (EncodingCodec | undefined)[] = [];
   for (const form of [...FORMS.values()].flat()) if (form.level <= level) byNumber[form.number] = form;
   const lengthMax = Math.max(...byNumber.map((form) => form?.length ?? 0));
   return codec(
@@ -142,7 +142,7 @@ export const operationResultCodec: Codec<TxnOperationResult> = new Union<TxnOper
 );
 
 /** The keys that the operation reads or writes, and the leases that it uses. */
-export function needsOfOperation(operation: TxnOperation): readonly Need[] {
+export function needsOfOperation(operation: TxnOperation): readonly RequiredPermission[] {
   return descriptionOf(operation).needs(operation);
 }
 
@@ -167,7 +167,7 @@ export const OPERATION_READERS: ReadonlyMap<string, (fields: JsonObject) => TxnO
 );
 
 type Builders = (typeof DESCRIPTIONS)[keyof Operations]['build'];
-type Together<Union> = (Union extends unknown ? (each: Union) => void : never) extends (
+type UnionToIntersection<Union> = (Union extends unknown ? (each: Union) => void : never) extends (
   all: infer All,
 ) => void
   ? All
@@ -196,4 +196,4 @@ export const op = Object.fromEntries(
       }
     },
   ]),
-) as Together<Builders>;
+) as UnionToIntersection<Builders>;

@@ -2,7 +2,7 @@
 import { checkKeepLease, checkLease, checkOptions, type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec, valueCodec } from '../commands/command-fields.js';
 import { ETCD_LEVEL } from '../commands/levels.js';
-import type { LeaseId } from '../commands/parts.js';
+import type { LeaseId } from '../commands/base-types.js';
 import { KvdError } from '../errors.js';
 import { refuseAt } from '../json/json-object.js';
 import { readKey, readLease, readValue } from '../json/txn-fields.js';

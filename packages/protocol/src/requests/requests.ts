@@ -46,7 +46,16 @@ import {
 } from '../msgpack/codec.js';
 import { JOB_STATES } from '../operations/move-job.js';
 import { needsOfCommand } from '../rights/command-needs.js';
-import { ADMIN, ANY_TOKEN, type Need, NOTHING, ofJournal, ofQueue, range, read } from '../rights/need.js';
+import {
+  ADMIN,
+  ANY_TOKEN,
+  type RequiredPermission,
+  NOTHING,
+  ofJournal,
+  ofQueue,
+  range,
+  read,
+} from '../rights/need.js';
 import { positionCodec, revision } from './history.js';
 
 export type Consistency = 'linearizable' | 'stale';
@@ -137,10 +146,10 @@ const members: Codec<MembersRequest> = codec(
 );
 
 /** The permissions that a request requires. */
-type Needs<Asked> = (request: Asked) => readonly Need[];
+type Needs<Asked> = (request: Asked) => readonly RequiredPermission[];
 
 /** `level`: the cluster version that members need to support the request. */
-function described<const Table>(
+function defineRequest<const Table>(
   number: number,
   table: Table,
   needs: Needs<Decoded<Table>>,
@@ -153,11 +162,11 @@ function described<const Table>(
 const reading = { timeoutMs, consistency };
 
 const REQUESTS = {
-  mutate: described(1, mutate, ({ command }) => needsOfCommand(decodeCommand(command))),
+  mutate: defineRequest(1, mutate, ({ command }) => needsOfCommand(decodeCommand(command))),
   // Clients read the key consisting of one zero byte to get the current revision, or to check that a replica is alive.
-  get: described(2, get, ({ key }) => (key.length === 1 && key[0] === 0 ? ANY_TOKEN : [read(key)])),
+  get: defineRequest(2, get, ({ key }) => (key.length === 1 && key[0] === 0 ? ANY_TOKEN : [read(key)])),
   /** Reads one page of a range, in order. */
-  scan: described(
+  scan: defineRequest(
     3,
     {
       ...reading,
@@ -174,7 +183,7 @@ const REQUESTS = {
     readsRange,
   ),
   /** Reads one lease with its keys. With `lease` 0, a page of the leases with ids above `after`, without keys. */
-  leases: described(
+  leases: defineRequest(
     4,
     { ...reading, lease: uint('lease'), after: uint('after') },
     // The list has no keys, but it reveals the activity of other tokens.
@@ -184,13 +193,13 @@ const REQUESTS = {
    * Reads one page of the change history of a range, with authors and reasons. It begins at `start`, or with revision 0
    * at the oldest retained revision. `limit` counts revisions.
    */
-  history: described(5, { ...reading, from, to, start: positionCodec, limit }, readsRange),
-  members: described(6, members, () => ADMIN),
+  history: defineRequest(5, { ...reading, from, to, start: positionCodec, limit }, readsRange),
+  members: defineRequest(6, members, () => ADMIN),
   /**
    * Reports whether authentication is enabled and which token came with the request; this requires no permission. With
    * `list`, reports all tokens.
    */
-  auth: described(
+  auth: defineRequest(
     7,
     { ...reading, list: bool('list') },
     ({ list }) => (list ? ADMIN : NOTHING),
@@ -200,7 +209,7 @@ const REQUESTS = {
    * Like `history`, but with the newest revision first, and only events before `before`. If its revision is 0, all
    * events.
    */
-  'history-back': described(
+  'history-back': defineRequest(
     8,
     { ...reading, from, to, before: positionCodec, limit },
     readsRange,
@@ -210,9 +219,9 @@ const REQUESTS = {
    * Requests the cluster's current revision: one that covers everything acknowledged earlier, and nothing proposed
    * later. The response has the form of a get without an entry.
    */
-  now: described(9, { timeoutMs }, () => ANY_TOKEN, PROMPT_LEVEL),
+  now: defineRequest(9, { timeoutMs }, () => ANY_TOKEN, PROMPT_LEVEL),
   /** Reads one page of the journals whose names come after `after`. */
-  journals: described(
+  journals: defineRequest(
     10,
     { ...reading, after: str('after', JOURNAL_NAME_BYTES_MAX) },
     () => [ofJournal('read', '')],
@@ -222,14 +231,14 @@ const REQUESTS = {
    * Reads one page of a journal, starting at the entry with index `from`, or at the oldest retained entry if that is 0.
    * Rejected with KVD_COMPACTED if that entry existed and the oldest retained entry comes after it.
    */
-  journal: described(
+  journal: defineRequest(
     11,
     { ...reading, journal: journalName, from: uint('from'), limit },
     ({ journal }) => [ofJournal('read', journal)],
     JOURNALS_LEVEL,
   ),
   /** Reads jobs of a queue. */
-  jobs: described(
+  jobs: defineRequest(
     12,
     {
       ...reading,
@@ -252,14 +261,14 @@ const REQUESTS = {
    * Looks up the last revision at or before `atMs`. Rejected if that is ambiguous; the message then lists the candidate
    * revisions. `nowMs` is the caller's current time, or 0 if unknown.
    */
-  'revision-at': described(
+  'revision-at': defineRequest(
     13,
     { ...reading, atMs: uint('time'), nowMs: uint('present') },
     () => ANY_TOKEN,
     TIMES_LEVEL,
   ),
   /** Asks the leader for the cluster version. A cluster below version 7 refuses with KVD_LEVEL_TOO_LOW. */
-  'cluster-version': described(14, { timeoutMs }, () => ANY_TOKEN, CLUSTER_VERSION_LEVEL),
+  'cluster-version': defineRequest(14, { timeoutMs }, () => ANY_TOKEN, CLUSTER_VERSION_LEVEL),
 };
 
 type RequestOf<Type extends keyof typeof REQUESTS> = OneOf<typeof REQUESTS, Type>;
@@ -275,14 +284,14 @@ export type RevisionAtRequest = RequestOf<'revision-at'>;
 
 export interface ScanRequest extends RequestOf<'scan'> {
   /** Local to this process and not sent on the wire: a page that comes from another replica has all entries. */
-  readonly sieve?: Sieve;
+  readonly sieve?: ScanPrefilter;
 }
 
 /**
  * A prefilter that lets a scan skip entries before they are decoded. It may have false positives, so the entries that
  * pass are checked again.
  */
-export interface Sieve {
+export interface ScanPrefilter {
   readonly inKeys: boolean;
   readonly inValues: boolean;
   /** True if the text is in these bytes, from `start` on. */
@@ -295,14 +304,17 @@ export interface Sieve {
  */
 export const requestCodec = new Union<Request>('request', REQUESTS as Variants<Request>);
 
-export function needsOfRequest(request: Request): readonly Need[] {
+export function needsOfRequest(request: Request): readonly RequiredPermission[] {
   const [, , needs] = REQUESTS[request.type];
   return (needs as Needs<Request>)(request);
 }
 
 export { readsRange as needsOfWatch };
 
-function readsRange(keys: { readonly from: Uint8Array; readonly to: Uint8Array }): readonly Need[] {
+function readsRange(keys: {
+  readonly from: Uint8Array;
+  readonly to: Uint8Array;
+}): readonly RequiredPermission[] {
   return [range('read', keys)];
 }
 

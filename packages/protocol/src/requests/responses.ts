@@ -9,7 +9,7 @@ import { type ErrorCode, ERRORS, type Outcome } from '../errors.js';
 import { parseMembersReport } from '../json/members-json.js';
 import {
   JOB_ID_BYTES_MAX,
-  JOB_ROOM_MAX,
+  WORKER_CONCURRENCY_MAX,
   JOURNAL_NAME_BYTES_MAX,
   JOURNAL_PAGE_MAX,
   KEY_BYTES_MAX,
@@ -45,9 +45,9 @@ import {
 import { quotaCodec, usedCodec } from '../rights/quotas.js';
 import {
   type AuthReport,
-  type Held,
+  type HeldResourceCounts,
   heldCodec,
-  moreRights,
+  extendedRights,
   type ReportedToken,
   roleCodec,
   tokenFields,
@@ -72,7 +72,7 @@ export interface Lease extends Decoded<typeof leaseFields> {
   readonly leaseId?: bigint;
 }
 
-const lease = widened<Lease>('lease', leaseFields, ['leaseId', { leaseId: leaseIdCodec }]);
+const lease = extensibleRecord<Lease>('lease', leaseFields, ['leaseId', { leaseId: leaseIdCodec }]);
 
 const membersReport: Codec<MembersReport> = codec(
   (out, report) => out.str(JSON.stringify(report), MEMBERS_JSON_BYTES_MAX),
@@ -100,12 +100,12 @@ const entry: Codec<{ readonly type: 'entry'; readonly entry: Entry | null; reado
   );
 
 /** A token as it is on the wire. */
-type WideToken = Omit<ReportedToken, 'held'> & { readonly held?: Held | null };
+type WideToken = Omit<ReportedToken, 'held'> & { readonly held?: HeldResourceCounts | null };
 
-const wideToken = widened<WideToken>(
+const wideToken = extensibleRecord<WideToken>(
   'token',
   tokenFields,
-  ['more', { held: optional(heldCodec), more: moreRights, hasPassword: bool('has a password') }],
+  ['more', { held: optional(heldCodec), more: extendedRights, hasPassword: bool('has a password') }],
   ['quota', { quota: quotaCodec, used: usedCodec }],
 );
 const reportedToken: Codec<ReportedToken> = codec(
@@ -116,7 +116,7 @@ const reportedToken: Codec<ReportedToken> = codec(
     return held ? { ...token, held } : token;
   },
 );
-const authReport = widened<AuthReport>(
+const authReport = extensibleRecord<AuthReport>(
   'auth report',
   {
     enabled: bool('enabled'),
@@ -226,7 +226,7 @@ const RESPONSES = {
   jobs: [
     11,
     {
-      jobs: list('jobs', JOB_ROOM_MAX, storedJob),
+      jobs: list('jobs', WORKER_CONCURRENCY_MAX, storedJob),
       /**
        * Where the next page begins, or null if this is the last. For a worker, null means that these are all the jobs
        * that it holds; see also WORKER_GONE.
@@ -298,7 +298,7 @@ function bytesIn(value: unknown): number {
  * A record with `later` fields that clients of earlier releases do not support. Those are sent only between replicas:
  * each group is written, together with all groups before it, if the value has the group's marker field `sign`.
  */
-function widened<T extends object>(
+function extensibleRecord<T extends object>(
   what: string,
   first: Partial<Fields<T>>,
   ...later: readonly (readonly [sign: keyof T, fields: Partial<Fields<Required<T>>>])[]

@@ -8,10 +8,22 @@
 import { decodeCommand } from '../commands/command-codec.js';
 import type { Command, Compare } from '../commands/commands.js';
 import { needsOfOperation } from '../operations/operations.js';
-import { ADMIN, ANY_TOKEN, type Need, NOTHING, ofJournal, ofSession, range, read, write } from './need.js';
+import {
+  ADMIN,
+  ANY_TOKEN,
+  type RequiredPermission,
+  NOTHING,
+  ofJournal,
+  ofSession,
+  range,
+  read,
+  write,
+} from './need.js';
 
 type Rules = {
-  readonly [Type in Command['type']]: (command: Extract<Command, { readonly type: Type }>) => readonly Need[];
+  readonly [Type in Command['type']]: (
+    command: Extract<Command, { readonly type: Type }>,
+  ) => readonly RequiredPermission[];
 };
 
 const RULES: Rules = {
@@ -64,6 +76,6 @@ const RULES: Rules = {
   'login-key': () => ADMIN,
 };
 
-export function needsOfCommand(command: Command): readonly Need[] {
-  return (RULES[command.type] as (command: Command) => readonly Need[])(command);
+export function needsOfCommand(command: Command): readonly RequiredPermission[] {
+  return (RULES[command.type] as (command: Command) => readonly RequiredPermission[])(command);
 }

@@ -8,7 +8,7 @@
  * exempt.
  */
 import type { TxnOperation } from '../operations/operations.js';
-import type { Leaving } from '../queue-changes.js';
+import type { JobTransition } from '../queue-changes.js';
 import { isQuotaError } from './quotas.js';
 
 /** The size of an error or a result, as JSON, that a quota never refuses. */
@@ -22,15 +22,15 @@ export function isExemptFromQuota(operations: readonly TxnOperation[]): boolean 
 
 /** Records a failed attempt. If the quota refuses its error, the start of the error is recorded instead. */
 export async function failWithinQuota<T>(
-  leaving: Leaving,
-  commit: (leaving: Leaving) => Promise<T>,
+  transition: JobTransition,
+  commit: (transition: JobTransition) => Promise<T>,
 ): Promise<T> {
   try {
-    return await commit(leaving);
+    return await commit(transition);
   } catch (error) {
-    const { value } = leaving;
+    const { value } = transition;
     if (!isQuotaError(error) || typeof value !== 'string') throw error;
-    return commit({ ...leaving, value: truncated(value) });
+    return commit({ ...transition, value: truncated(value) });
   }
 }
 

@@ -1,11 +1,11 @@
 /** The permissions that a request can require. command-needs.ts and requests.ts define which request requires which. */
-import type { LeaseId, SessionId } from '../commands/parts.js';
+import type { LeaseId, SessionId } from '../commands/base-types.js';
 import { journalPrefix, JOURNALS_PREFIX } from '../journals.js';
 import { prefixEnd } from '../prefix.js';
 import { queuePrefix } from '../queues.js';
 import type { Access } from './tokens.js';
 
-export type Need =
+export type RequiredPermission =
   /** Any token that is valid. */
   | { readonly type: 'token' }
   | { readonly type: 'admin' }
@@ -26,41 +26,44 @@ export type Need =
   | { readonly type: 'lease'; readonly lease: LeaseId };
 
 /** For requests that require no permission, not even a token. */
-export const NOTHING: readonly Need[] = [];
-export const ANY_TOKEN: readonly Need[] = [{ type: 'token' }];
-export const ADMIN: readonly Need[] = [{ type: 'admin' }];
-export const BACKUP: readonly Need[] = [{ type: 'backup' }];
-export const SOME_WRITE: readonly Need[] = [{ type: 'some-write' }];
+export const NOTHING: readonly RequiredPermission[] = [];
+export const ANY_TOKEN: readonly RequiredPermission[] = [{ type: 'token' }];
+export const ADMIN: readonly RequiredPermission[] = [{ type: 'admin' }];
+export const BACKUP: readonly RequiredPermission[] = [{ type: 'backup' }];
+export const SOME_WRITE: readonly RequiredPermission[] = [{ type: 'some-write' }];
 
-export const read = (key: Uint8Array): Need => ({ type: 'key', access: 'read', key });
-export const write = (key: Uint8Array): Need => ({ type: 'key', access: 'write', key });
-export const newKey = (prefix: string): Need => ({
+export const read = (key: Uint8Array): RequiredPermission => ({ type: 'key', access: 'read', key });
+export const write = (key: Uint8Array): RequiredPermission => ({ type: 'key', access: 'write', key });
+export const newKey = (prefix: string): RequiredPermission => ({
   type: 'new-key',
   access: 'write',
   prefix: Buffer.from(prefix),
 });
-export function range(access: Access, { from, to }: { from: Uint8Array; to: Uint8Array }): Need {
+export function range(
+  access: Access,
+  { from, to }: { from: Uint8Array; to: Uint8Array },
+): RequiredPermission {
   return { type: 'range', access, from, to };
 }
 
 /** Requires nothing for session 0, which means no session. */
-export function ofSession(session: SessionId): readonly Need[] {
+export function ofSession(session: SessionId): readonly RequiredPermission[] {
   return session === 0 ? NOTHING : [{ type: 'session', session }];
 }
 
 /** Permission for all entries of a journal, or of all journals if the name is empty. */
-export function ofJournal(access: Access, name: string): Need {
+export function ofJournal(access: Access, name: string): RequiredPermission {
   const from = Buffer.from(name === '' ? JOURNALS_PREFIX : journalPrefix(name));
   return range(access, { from, to: prefixEnd(from) });
 }
 
 /** Permission for all keys of a queue. */
-export function ofQueue(access: Access, name: string): Need {
+export function ofQueue(access: Access, name: string): RequiredPermission {
   const from = Buffer.from(queuePrefix(name));
   return range(access, { from, to: prefixEnd(from) });
 }
 
 /** Requires nothing for lease 0, which means no lease. */
-export function ofLease(lease: LeaseId): readonly Need[] {
+export function ofLease(lease: LeaseId): readonly RequiredPermission[] {
   return lease === 0 ? NOTHING : [{ type: 'lease', lease }];
 }

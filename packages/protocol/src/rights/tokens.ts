@@ -26,7 +26,7 @@ import {
   word,
 } from '../msgpack/codec.js';
 import { identifier } from '../msgpack/identifier-codec.js';
-import type { Quota, Used } from './quotas.js';
+import type { Quota, TokenStorageUsage } from './quotas.js';
 
 /** The first 16 bytes of a token's SHA-256, as 32 hex digits. */
 export type TokenId = string & { readonly _flavour?: 'TokenId' };
@@ -43,7 +43,7 @@ export const OWN_TOKEN: TokenId = '0'.repeat(32);
 
 export const TOKEN_PREFIX = 'kvd_';
 
-export const NO_MORE: MoreRights = { ranges: [], roles: [] };
+export const NO_EXTENDED_RIGHTS: ExtendedRights = { ranges: [], roles: [] };
 
 /** This role grants all permissions, as in etcd. */
 export const ROOT_ROLE = 'root';
@@ -89,14 +89,14 @@ export interface AuthReport {
 
 export interface ReportedToken extends Token {
   /** Absent if it was not requested, or if not every member of the cluster supports it. */
-  readonly held?: Held;
+  readonly held?: HeldResourceCounts;
   /** Absent if not every member supports it. */
-  readonly more?: MoreRights;
+  readonly more?: ExtendedRights;
   /** Whether the token has a password. */
   readonly hasPassword?: boolean;
   /** Both are absent below QUOTAS_LEVEL. */
   readonly quota?: Quota;
-  readonly used?: Used;
+  readonly used?: TokenStorageUsage;
 }
 
 /** The id of a token: its hash, which is all that the cluster stores of the secret. */
@@ -168,7 +168,7 @@ export interface OwnerRequest {
 }
 
 /** `refused` is the reason, or empty. */
-export interface OwnerAnswer {
+export interface OwnerResponse {
   readonly refused: string;
 }
 
@@ -243,12 +243,12 @@ export const roleCodec = record('role', { name: storedName, ranges: roleRanges }
 export type Role = Decoded<typeof roleCodec>;
 
 /** Permissions that members below ROLES_LEVEL do not support. */
-export const moreRights = record('more rights', {
+export const extendedRights = record('more rights', {
   ranges: list('ranges', TOKEN_GRANTS_MAX, rangeGrant),
   /** Role names. The token has all permissions of each role. */
   roles: list('roles', TOKEN_ROLES_MAX, storedName),
 });
-export type MoreRights = Decoded<typeof moreRights>;
+export type ExtendedRights = Decoded<typeof extendedRights>;
 
 /** A password as the cluster stores it. */
 export const password = record('password', {
@@ -295,4 +295,4 @@ export const heldCodec = record('held', {
   leases: uint('leases'),
   idempotencyKeys: uint('idempotency keys'),
 });
-export type Held = Decoded<typeof heldCodec>;
+export type HeldResourceCounts = Decoded<typeof heldCodec>;

@@ -13,7 +13,7 @@ import { operationId } from '../json/json.js';
 import { copyBytes } from '../operations/arguments.js';
 import type { MutateRequest, Request } from '../requests/requests.js';
 import type { Response } from '../requests/responses.js';
-import type { Place } from './session.js';
+import type { SequenceNumber } from './session.js';
 
 /**
  * The author and reason that the history records for a mutation. An empty principal means the principal of the session.
@@ -24,7 +24,7 @@ export interface Note {
 }
 
 /** A mutation with a sequence number in the session, so that it is applied only once. */
-type Numbered =
+type SequencedTask =
   | { readonly type: 'put'; readonly key: Uint8Array; readonly value: Uint8Array; readonly note: Note | null }
   | { readonly type: 'delete'; readonly key: Uint8Array; readonly note: Note | null }
   | {
@@ -37,7 +37,7 @@ type Numbered =
   | { readonly type: 'numbered'; readonly command: Uint8Array; readonly note: Note | null };
 
 /** A command that changes the state but may safely be applied twice. */
-type Repeatable =
+type IdempotentTask =
   | { readonly type: 'open-session'; readonly principal: string }
   /** An empty transaction. It keeps the session alive, and acknowledges the responses received so far. */
   | { readonly type: 'keep-alive'; readonly origin: Origin }
@@ -50,16 +50,16 @@ type WithoutTimeout<R> = R extends unknown ? Omit<R, 'timeoutMs'> : never;
 export type ReadTask = WithoutTimeout<Exclude<Request, MutateRequest>>;
 
 /** The request to the cluster, without the fields that each attempt sets anew. */
-export type Task = Numbered | Repeatable | ReadTask;
+export type Task = SequencedTask | IdempotentTask | ReadTask;
 
 /** The fraction of the remaining time that is withheld from the replica, so that its response arrives in time. */
-const ANSWER_SHARE = 0.1;
+const RESPONSE_MARGIN_FRACTION = 0.1;
 /**
  * The minimum time reserved for the response, because a replica checks its deadlines only every 100 ms. Never more than
  * half of the remaining time.
  */
-const ANSWER_MS_MIN = 250;
-const ANSWER_MS_MAX = 500;
+const RESPONSE_MARGIN_MS_MIN = 250;
+const RESPONSE_MARGIN_MS_MAX = 500;
 /** Bytes that an operation counts for, besides its key and value. */
 const OVERHEAD_BYTES = 128;
 
@@ -67,7 +67,7 @@ export class Operation {
   /** The id of its requests, the same on every connection; 0 until the operation is admitted. */
   requestId = 0;
   /** Its sequence number in the session, or null if it has none (yet). */
-  place: Place | null = null;
+  place: SequenceNumber | null = null;
   /** Number of attempts that were sent, and neither answered nor lost. */
   outstanding = 0;
   /** An attempt was lost or returned 'unknown', so it may have been applied. */
@@ -116,7 +116,11 @@ export class Operation {
    */
   request(nowMs: number): Request {
     const leftMs = Math.max(1, this.deadlineMs - nowMs);
-    const marginMs = Math.min(Math.max(leftMs * ANSWER_SHARE, ANSWER_MS_MIN), ANSWER_MS_MAX, leftMs / 2);
+    const marginMs = Math.min(
+      Math.max(leftMs * RESPONSE_MARGIN_FRACTION, RESPONSE_MARGIN_MS_MIN),
+      RESPONSE_MARGIN_MS_MAX,
+      leftMs / 2,
+    );
     const timeoutMs = Math.max(1, Math.floor(leftMs - marginMs));
     const { task } = this;
     if ('note' in task)
@@ -204,12 +208,12 @@ const REPEATABLE: ReadonlySet<Task['type']> = new Set([
   'repeatable',
 ]);
 
-function isRead(task: Repeatable | ReadTask): task is ReadTask {
+function isRead(task: IdempotentTask | ReadTask): task is ReadTask {
   return !REPEATABLE.has(task.type);
 }
 
 /** Encodes the command of a mutation that has its sequence number. */
-function numbered(task: Numbered, origin: Origin | null): Uint8Array {
+function numbered(task: SequencedTask, origin: Origin | null): Uint8Array {
   if (origin === null) throw new Error('a mutation has no number');
   let command: Uint8Array;
   // Not `...task`: copying the fields by name is faster, and every put comes through here.
@@ -219,7 +223,7 @@ function numbered(task: Numbered, origin: Origin | null): Uint8Array {
   return task.note === null ? command : encodeCommand({ type: 'noted', ...task.note, command });
 }
 
-function commandOf(task: Repeatable): Uint8Array {
+function commandOf(task: IdempotentTask): Uint8Array {
   if (task.type === 'repeatable') return task.command;
   if (task.type !== 'keep-alive') return encodeCommand(task);
   return encodeCommand({ type: 'txn', origin: task.origin, compares: [], success: [], failure: [] });

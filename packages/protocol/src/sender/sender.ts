@@ -15,10 +15,10 @@ import { SESSION_IN_FLIGHT_MAX, SESSION_TTL_MS } from '../limits.js';
 import { errorIn, type Response } from '../requests/responses.js';
 import { Backlog, type BacklogBounds } from './backlog.js';
 import { Operation, type Task, unexpected } from './operation.js';
-import { type Place, Session } from './session.js';
+import { type SequenceNumber, Session } from './session.js';
 
 /** A connection to one replica. */
-export interface Line {
+export interface SenderLink {
   /** The operations awaiting a response on this link, by request id. The sender maintains it. */
   readonly outstanding: Map<number, Operation>;
   /** Sends `operation.request(nowMs)`. An exception fails the operation. */
@@ -26,17 +26,17 @@ export interface Line {
 }
 
 /** Provides the links and the timer. */
-export interface SenderHost<L extends Line> {
+export interface SenderHost<L extends SenderLink> {
   /** The active link. */
   readonly current: L | null;
   nextRequestId(): number;
   /** Called when the replica on this link has completed a request. */
-  useful(line: L, nowMs: number): void;
+  useful(link: L, nowMs: number): void;
   /**
    * Called when the replica has rejected a request. Returns true if only the link was at fault, so that another link
    * may succeed.
    */
-  refused(line: L, code: ErrorCode): boolean;
+  refused(link: L, code: ErrorCode): boolean;
 }
 
 export interface SenderOptions extends BacklogBounds {
@@ -65,7 +65,7 @@ const ATTEMPT_MS_MIN = 200;
  */
 const AFTER_UNKNOWN_MAX = 1024;
 
-export class Sender<L extends Line> {
+export class Sender<L extends SenderLink> {
   /** Null while none is open. */
   session: Session | null = null;
   private isOpening = false;
@@ -125,12 +125,12 @@ export class Sender<L extends Line> {
    * Fails operations that have timed out, and retries those that are due. The second argument explains why there is no
    * link, for error messages.
    */
-  wake(nowMs: number, whyNoLine: string): void {
+  wake(nowMs: number, whyNoLink: string): void {
     this.nowMs = nowMs;
     for (const operation of this.operations()) {
       if (operation.settled) continue;
       if (operation.deadlineMs <= nowMs)
-        this.end(operation, operation.timeoutError(this.whyWaiting(operation, whyNoLine)));
+        this.end(operation, operation.timeoutError(this.whyWaiting(operation, whyNoLink)));
       else if (operation.retryAtMs > 0 && operation.retryAtMs <= nowMs) this.send(operation);
       if (!operation.settled) this.options.wakeAt(operation.nextStepMs);
     }
@@ -142,8 +142,8 @@ export class Sender<L extends Line> {
     return [...this.admitted.values(), ...this.backlog];
   }
 
-  private whyWaiting({ isMutation }: Operation, whyNoLine: string): string {
-    if (this.host.current === null) return whyNoLine;
+  private whyWaiting({ isMutation }: Operation, whyNoLink: string): string {
+    if (this.host.current === null) return whyNoLink;
     if (!isMutation || this.session !== null) return 'too much was in flight';
     return this.refusal?.message ?? 'no session could be opened: there is no leader, or it has no majority';
   }
@@ -173,15 +173,15 @@ export class Sender<L extends Line> {
   };
 
   /** If there is no link, the operation is sent as soon as there is one. */
-  private send(operation: Operation, line = this.host.current): void {
+  private send(operation: Operation, link = this.host.current): void {
     operation.retryAtMs = 0;
-    if (line === null) return;
-    line.outstanding.set(operation.requestId, operation);
+    if (link === null) return;
+    link.outstanding.set(operation.requestId, operation);
     operation.outstanding++;
     try {
-      line.send(operation, this.nowMs);
+      link.send(operation, this.nowMs);
     } catch (error) {
-      forget(line, operation);
+      forget(link, operation);
       const refusal =
         error instanceof KvdError ? error : new KvdError('KVD_INTERNAL', String(error), 'not-done');
       this.end(operation, operation.verdict(refusal));
@@ -192,44 +192,44 @@ export class Sender<L extends Line> {
   private release(operation: Operation): void {
     if (!this.admitted.delete(operation.requestId)) return;
     this.admittedBytes -= operation.bytes;
-    if (operation.outstanding > 0) for (const line of this.lines) forget(line, operation);
+    if (operation.outstanding > 0) for (const link of this.lines) forget(link, operation);
   }
 
   // Responses
 
-  onAnswer(line: L, requestId: number, response: Response, nowMs: number): void {
+  onAnswer(link: L, requestId: number, response: Response, nowMs: number): void {
     this.nowMs = nowMs;
-    const operation = line.outstanding.get(requestId);
+    const operation = link.outstanding.get(requestId);
     if (operation === undefined) return;
-    forget(line, operation);
+    forget(link, operation);
     const error = errorIn(response);
     if (error === null) {
       this.sessionOf(operation)?.used(operation.begunMs);
-      this.host.useful(line, nowMs);
+      this.host.useful(link, nowMs);
       this.release(operation);
       operation.succeed(response);
     } else {
       // The cluster may be overloaded by the results that it retains for this client.
       if (response.type === 'result' && error.code === 'KVD_OVERLOADED') this.acknowledge(false);
-      this.onRefusal(operation, line, new KvdError(error.code, error.message, error.outcome));
+      this.onRefusal(operation, link, new KvdError(error.code, error.message, error.outcome));
     }
     if (this.backlog.length > 0) this.pump();
   }
 
-  private onRefusal(operation: Operation, line: L, error: KvdError): void {
+  private onRefusal(operation: Operation, link: L, error: KvdError): void {
     if (error.outcome === 'unknown') operation.uncertain = true;
     if (operation.asked) return;
     operation.lastError = error;
     if (operation.task.type === 'open-session') this.refusal = error;
     if (error.code === 'KVD_SESSION_EXPIRED' && this.sessionOf(operation) !== null) this.session = null;
-    if (this.host.refused(line, error.code) || ERRORS[error.code].retry) {
+    if (this.host.refused(link, error.code) || ERRORS[error.code].retry) {
       if (operation.outstanding === 0) this.retryLater(operation, error);
       return;
     }
     const verdict = operation.verdict(error);
     const { place } = operation;
     if (verdict === error || place === null) this.end(operation, verdict);
-    else this.askAbout(operation, place, error);
+    else this.resolveOutcome(operation, place, error);
   }
 
   private retryLater(operation: Operation, error: KvdError): void {
@@ -244,7 +244,11 @@ export class Sender<L extends Line> {
    * Queries the outcome of an operation that was rejected but may have been applied by an earlier attempt. The query
    * fences the operation, so it ends with a definite outcome.
    */
-  private askAbout(operation: Operation, { session, sequence }: Place, refusal: KvdError): void {
+  private resolveOutcome(
+    operation: Operation,
+    { session, sequence }: SequenceNumber,
+    refusal: KvdError,
+  ): void {
     operation.asked = true;
     // The operation is not sent again meanwhile.
     operation.retryAtMs = Number.POSITIVE_INFINITY;
@@ -273,23 +277,23 @@ export class Sender<L extends Line> {
    * Called when a link has become the active one. `overtake`: also resend on it the requests that are outstanding on
    * other links.
    */
-  onLineReady(line: L, overtake: boolean, nowMs: number): void {
+  onLineReady(link: L, overtake: boolean, nowMs: number): void {
     this.nowMs = nowMs;
-    this.lines.add(line);
+    this.lines.add(link);
     for (const operation of this.admitted.values()) {
       const elsewhere = operation.outstanding > 0 && !overtake;
-      if (elsewhere || operation.retryAtMs > 0 || line.outstanding.has(operation.requestId)) continue;
-      this.send(operation, line);
+      if (elsewhere || operation.retryAtMs > 0 || link.outstanding.has(operation.requestId)) continue;
+      this.send(operation, link);
     }
     this.pump();
   }
 
   /** Called when a link has broken and is no longer in use. Requests sent on it may have been applied. */
-  onLineLost(line: L, nowMs: number): void {
+  onLineLost(link: L, nowMs: number): void {
     this.nowMs = nowMs;
-    this.lines.delete(line);
-    for (const operation of line.outstanding.values()) {
-      forget(line, operation);
+    this.lines.delete(link);
+    for (const operation of link.outstanding.values()) {
+      forget(link, operation);
       operation.uncertain = true;
       if (!operation.settled && !operation.asked && operation.outstanding === 0) this.send(operation);
     }
@@ -378,6 +382,6 @@ export class Sender<L extends Line> {
 }
 
 /** Removes the operation from the requests outstanding on this link. */
-function forget(line: Line, operation: Operation): void {
-  if (line.outstanding.delete(operation.requestId)) operation.outstanding--;
+function forget(link: SenderLink, operation: Operation): void {
+  if (link.outstanding.delete(operation.requestId)) operation.outstanding--;
 }

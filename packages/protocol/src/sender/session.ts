@@ -15,7 +15,7 @@ import { Fifo } from './fifo.js';
 const STALE_MS = SESSION_TTL_MS / 2;
 
 /** A mutation's sequence number in its session, and the state of that mutation. */
-export interface Place extends Origin {
+export interface SequenceNumber extends Origin {
   /** `unknown`: the mutation failed with an unknown outcome, which may still be queried from the cluster. */
   state: 'under-way' | 'unknown' | 'known';
 }
@@ -25,7 +25,7 @@ export class Session {
   toldLowest = 0;
   private sequence = 0;
   /** The issued sequence numbers, in order. Those with a known outcome are dropped from the front. */
-  private readonly places = new Fifo<Place>();
+  private readonly places = new Fifo<SequenceNumber>();
 
   /**
    * `usedMs`: the start time of the last request to which the cluster has responded. Only such requests keep the
@@ -37,9 +37,9 @@ export class Session {
   ) {}
 
   /** Issues the next sequence number for a mutation. */
-  number(): Place {
+  number(): SequenceNumber {
     const { session, sequence, lowestUnanswered } = this.tell();
-    const place: Place = { session, sequence, lowestUnanswered, state: 'under-way' };
+    const place: SequenceNumber = { session, sequence, lowestUnanswered, state: 'under-way' };
     this.sequence = sequence;
     this.places.push(place);
     return place;
@@ -70,7 +70,7 @@ export class Session {
     return nowMs - this.usedMs >= STALE_MS;
   }
 
-  has(state: Place['state']): boolean {
+  has(state: SequenceNumber['state']): boolean {
     return [...this.places].some((place) => place.state === state);
   }
 

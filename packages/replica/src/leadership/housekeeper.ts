@@ -7,7 +7,7 @@
  */
 import { type ClusterMs, encodeCommand, EXPIRE_LEASES_MAX, type Revision } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
-import { HISTORY_BOUNDS, type HistoryBounds, OF_PROGRAMS, targetsAt } from './retention.js';
+import { HISTORY_BOUNDS, type HistoryBounds, SYSTEM_KEYSPACE_RANGE, targetsAt } from './retention.js';
 
 const LEASES_EVERY_MS = 100;
 const COMPACT_EVERY_MS = 1_000;
@@ -15,15 +15,15 @@ const COMPACT_EVERY_MS = 1_000;
  * A new leader continues from the time of the last batch. Without writes, each leader change would extend leases by all
  * the time since then, and clients would see their remaining TTL stand still.
  */
-const TELL_TIME_EVERY_MS = 1_000;
+const ADVANCE_TIME_EVERY_MS = 1_000;
 /** The interval at which cluster time is advanced for expiring tokens, which last for days. */
-const TELL_TOKENS_EVERY_MS = 60_000;
+const ADVANCE_TOKEN_TIME_EVERY_MS = 60_000;
 
 export class Housekeeper {
   private sinceLeasesMs = 0;
   private sinceCompactMs = 0;
   private expiring = false;
-  private tellingTime = false;
+  private advancingTime = false;
   private compacting = false;
 
   constructor(
@@ -42,7 +42,7 @@ export class Housekeeper {
     if (this.sinceLeasesMs >= LEASES_EVERY_MS) {
       this.sinceLeasesMs = 0;
       this.expireLeases(nowMs);
-      this.tellTime(nowMs);
+      this.advanceTime(nowMs);
     }
     if (this.sinceCompactMs >= COMPACT_EVERY_MS) {
       this.sinceCompactMs = 0;
@@ -63,20 +63,20 @@ export class Housekeeper {
   }
 
   /** Proposes an otherwise empty batch, only for its timestamp. */
-  private tellTime(nowMs: ClusterMs): void {
-    if (this.tellingTime || !this.isTimeWanted(nowMs)) return;
-    this.tellingTime = true;
+  private advanceTime(nowMs: ClusterMs): void {
+    if (this.advancingTime || !this.isTimeWanted(nowMs)) return;
+    this.advancingTime = true;
     this.propose(encodeCommand({ type: 'expire-leases', leases: [] }), () => {
-      this.tellingTime = false;
+      this.advancingTime = false;
     });
   }
 
   private isTimeWanted(nowMs: ClusterMs): boolean {
     const { clusterMs, hasLeases, rights } = this.state;
     const sinceMs = nowMs - clusterMs;
-    if (hasLeases && sinceMs >= TELL_TIME_EVERY_MS) return true;
+    if (hasLeases && sinceMs >= ADVANCE_TIME_EVERY_MS) return true;
     const { nextEndMs } = rights;
-    return nextEndMs !== null && (nowMs >= nextEndMs || sinceMs >= TELL_TOKENS_EVERY_MS);
+    return nextEndMs !== null && (nowMs >= nextEndMs || sinceMs >= ADVANCE_TOKEN_TIME_EVERY_MS);
   }
 
   private compact(nowMs: ClusterMs): void {
@@ -84,7 +84,7 @@ export class Housekeeper {
     const { state } = this;
     const { all, programs } = targetsAt(state, nowMs, this.level(), this.bounds);
     if (all > state.compactRevision) this.proposeCompaction('compact', all);
-    else if (programs > state.compactRevisionOf(OF_PROGRAMS))
+    else if (programs > state.compactRevisionOf(SYSTEM_KEYSPACE_RANGE))
       this.proposeCompaction('compact-programs', programs);
   }
 

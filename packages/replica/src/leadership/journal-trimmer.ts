@@ -19,7 +19,7 @@ const EVERY_MS = 1_000;
 const REASON = 'the retention of the journal';
 
 /** A range of a journal's entry numbers to delete with one command. `to` is exclusive. */
-interface Part {
+interface EntryRange {
   readonly prefix: string;
   readonly first: number;
   readonly to: number;
@@ -56,8 +56,8 @@ export class JournalTrimmer {
    * Deletes at most this many entries, then continues with the rest. Proposes one command at a time, so that clients
    * are not delayed.
    */
-  private trim(most: number): void {
-    const part = this.nextPart(most);
+  private trim(countMax: number): void {
+    const part = this.nextRange(countMax);
     this.isBusy = part !== null;
     if (part === null) return;
     const { prefix, first, to } = part;
@@ -73,8 +73,8 @@ export class JournalTrimmer {
     });
   }
 
-  private nextPart(most: number): Part | null {
-    for (let count = most; ; count = Number.POSITIVE_INFINITY) {
+  private nextRange(countMax: number): EntryRange | null {
+    for (let count = countMax; ; count = Number.POSITIVE_INFINITY) {
       const prefix = this.round.at(-1);
       if (prefix === undefined) return null;
       const first = this.firstOf(prefix);
@@ -89,7 +89,7 @@ export class JournalTrimmer {
   }
 }
 
-function deletionOf({ prefix, first, to }: Part): Uint8Array {
+function deletionOf({ prefix, first, to }: EntryRange): Uint8Array {
   const keyOf = (index: number): Buffer => Buffer.from(prefix + journalDigits(index));
   const range = { from: keyOf(first), to: keyOf(to) };
   const command = encodeCommand({ type: 'delete-range', origin: NO_ORIGIN, ...range });

@@ -10,8 +10,8 @@
  * recently it was acquired.
  */
 import { memberOf, type ReplicaId } from '@kvd/paxos';
-import type { Ground } from '../ground.js';
-import type { Standing } from '../membership/standing.js';
+import type { ReplicaContext } from '../replica-context.js';
+import type { ProgressTracker } from '../membership/progress-tracker.js';
 
 export interface PeerHealth {
   /** The id of a voter that could lead. */
@@ -119,8 +119,8 @@ export class SlowLeader {
   private ticks = 0;
 
   constructor(
-    private readonly replica: Ground,
-    private readonly standing: Standing,
+    private readonly replica: ReplicaContext,
+    private readonly standing: ProgressTracker,
   ) {
     this.health = new LeaderHealth(replica.options.slowLeaderMs);
   }

@@ -36,10 +36,10 @@ export interface HistoryKept {
 }
 
 /** A representative key of the system keyspace. */
-export const OF_PROGRAMS = rangeOfKey(Buffer.from('kvd/'));
+export const SYSTEM_KEYSPACE_RANGE = rangeOfKey(Buffer.from('kvd/'));
 
 /** The revisions to compact through; 0 means that nothing is to be compacted. */
-export interface Targets {
+export interface CompactionTargets {
   readonly all: Revision;
   /** For system keys. */
   readonly programs: Revision;
@@ -59,8 +59,9 @@ export function targetsAt(
   nowMs: ClusterMs,
   level: number,
   bounds: HistoryBounds,
-): Targets {
-  if (isSet(state) || level < HISTORY_LEVEL) return { all: targetAsSet(state, nowMs), programs: 0 };
+): CompactionTargets {
+  if (hasCustomRetention(state) || level < HISTORY_LEVEL)
+    return { all: targetByRetention(state, nowMs), programs: 0 };
   const { others, programs } = state.marks;
   return {
     all: targetWithin(others, nowMs, bounds),
@@ -74,19 +75,19 @@ export function describeHistory(state: StateMachine, bounds = HISTORY_BOUNDS): H
   return {
     ms: state.clusterMs - (first?.clusterMs ?? state.clusterMs),
     bytes: (last?.bytes ?? 0) - (first?.bytes ?? 0),
-    bytesMax: isSet(state) ? 0 : bounds.bytes,
+    bytesMax: hasCustomRetention(state) ? 0 : bounds.bytes,
     keepRevisions: state.retention.keepRevisions,
-    programsCompactRevision: state.compactRevisionOf(OF_PROGRAMS),
+    programsCompactRevision: state.compactRevisionOf(SYSTEM_KEYSPACE_RANGE),
   };
 }
 
 /** True if a retention other than the default has been set. */
-function isSet({ retention }: StateMachine): boolean {
+function hasCustomRetention({ retention }: StateMachine): boolean {
   return retention.keepRevisions !== DEFAULT_KEEP_REVISIONS || retention.keepMs !== DEFAULT_KEEP_MS;
 }
 
 /** The revision through which neither bound requires the history to be kept. */
-function targetAsSet(state: StateMachine, nowMs: ClusterMs): Revision {
+function targetByRetention(state: StateMachine, nowMs: ClusterMs): Revision {
   const { revision, compactRevision, marks, retention } = state;
   const { keepRevisions, keepMs } = retention;
   const targets: Revision[] = [];

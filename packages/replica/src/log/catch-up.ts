@@ -14,14 +14,14 @@ export interface CatchUpHandler {
   onReadFailure(error: Error): void;
 }
 
-interface Ask {
+interface FetchRange {
   readonly fromSlot: Slot;
   readonly throughSlot: Slot;
 }
 
 export class CatchUp {
   /** The latest request of each peer. Earlier ones are superseded. */
-  private readonly waiting = new Map<ReplicaId, Ask>();
+  private readonly waiting = new Map<ReplicaId, FetchRange>();
   private reading = false;
 
   constructor(
@@ -51,18 +51,22 @@ export class CatchUp {
   private readNext(): void {
     const next = this.waiting.entries().next();
     if (this.reading || next.done) return;
-    const [to, ask] = next.value;
+    const [to, range] = next.value;
     this.waiting.delete(to);
     this.reading = true;
-    const through = Math.min(ask.throughSlot, this.driver.chosenThrough, ask.fromSlot + PAGE_ENTRIES_MAX - 1);
-    this.log.read(ask.fromSlot, through, PAGE_BYTES_MAX, (error, entries) => {
+    const through = Math.min(
+      range.throughSlot,
+      this.driver.chosenThrough,
+      range.fromSlot + PAGE_ENTRIES_MAX - 1,
+    );
+    this.log.read(range.fromSlot, through, PAGE_BYTES_MAX, (error, entries) => {
       this.reading = false;
       if (error && this.driver.hasFailed) {
         // The log is closed, so nothing can be read from it now.
         this.answer(to, []);
       } else if (error) {
         this.handler.onReadFailure(error);
-        this.onUnreadable(to, ask.fromSlot);
+        this.onUnreadable(to, range.fromSlot);
       } else {
         this.answer(
           to,

@@ -13,12 +13,12 @@ import {
   votersOf,
   whyImpossible,
   withMember,
-  withoutLeaver,
+  withoutRemovedMember,
 } from '@kvd/paxos';
 import type { MemberChange, PlanStep, Tolerance } from '@kvd/protocol';
-import type { Standing, Stranger } from './standing.js';
+import type { ProgressTracker, NonMember } from './progress-tracker.js';
 
-export interface Step extends PlanStep {
+export interface MembershipStep extends PlanStep {
   readonly configuration: Configuration;
 }
 
@@ -29,7 +29,7 @@ export type Resolution =
   /** The change cannot be decided yet. */
   | { readonly type: 'later'; readonly message: string }
   /** The first step is proposed now. The leader takes the others automatically when they become possible. */
-  | { readonly type: 'steps'; readonly steps: readonly Step[] }
+  | { readonly type: 'steps'; readonly steps: readonly MembershipStep[] }
   /** A leadership transfer to `successor`. */
   /** `to` is the requested target, where 0 lets the leader choose the most suitable successor. */
   | { readonly type: 'hand-over'; readonly to: ReplicaId; readonly successor: ReplicaId };
@@ -37,7 +37,7 @@ export type Resolution =
 const nothing = (message: string): Resolution => ({ type: 'nothing', message });
 const refused = (message: string): Resolution => ({ type: 'refused', message });
 
-export function resolve(change: MemberChange, standing: Standing): Resolution {
+export function resolve(change: MemberChange, standing: ProgressTracker): Resolution {
   const { configuration } = standing.latest;
   const { members } = configuration;
   if (change.type === 'accept-quorum') return changeQuorum(change.size, standing);
@@ -51,7 +51,7 @@ export function resolve(change: MemberChange, standing: Standing): Resolution {
   const name = `replica ${member.replicaId}`;
   switch (change.type) {
     case 'remove':
-      return steps(standing, [[`remove ${name}`, withoutLeaver(members, member.replicaId)]]);
+      return steps(standing, [[`remove ${name}`, withoutRemovedMember(members, member.replicaId)]]);
     case 'promote':
       if (member.role !== 'learner') return nothing(`${name} is a ${member.role} already`);
       return promote(member, members, standing);
@@ -66,7 +66,7 @@ export function resolve(change: MemberChange, standing: Standing): Resolution {
   }
 }
 
-export function toleranceOf(configuration: Configuration, whyMute: Standing['whyMute']): Tolerance {
+export function toleranceOf(configuration: Configuration, whyMute: ProgressTracker['whyMute']): Tolerance {
   const base = survives(configuration);
   const reachable = votersOf(configuration).filter((member) => whyMute(member) === '').length;
   return { ...base, reachable, crashesNow: reachable - Math.max(base.acceptQuorum, base.prepareQuorum) };
@@ -79,7 +79,7 @@ function asLearner({ replicaId, incarnation, address }: Member): Member {
 function add(
   { replicaId, promote: promotes, replaces }: Extract<MemberChange, { type: 'add' }>,
   member: Member | undefined,
-  standing: Standing,
+  standing: ProgressTracker,
 ): Resolution {
   const { members } = standing.latest.configuration;
   const name = `replica ${replicaId}`;
@@ -87,27 +87,28 @@ function add(
   const leaving = members.some((other) => other.replicaId === replaces);
   if (member !== undefined) {
     if (member.role === 'learner' && promotes) return promote(member, members, standing, replaces);
-    if (leaving) return steps(standing, [[`remove replica ${replaces}`, withoutLeaver(members, replaces)]]);
+    if (leaving)
+      return steps(standing, [[`remove replica ${replaces}`, withoutRemovedMember(members, replaces)]]);
     return nothing(`${name} is a ${member.role} already`);
   }
   if (replaces > 0 && !leaving) return refused(`replica ${replaces}, which it is to replace, is no member`);
-  const [stranger, another] = standing.strangersOf(replicaId);
-  if (stranger === undefined)
+  const [nonMember, another] = standing.strangersOf(replicaId);
+  if (nonMember === undefined)
     return refused(`${name} is not connected: start it with kvd --id ${replicaId} --join, and ask again`);
   if (another !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
-  const { identity, address, witness } = stranger;
+  const { identity, address, witness } = nonMember;
   if (witness === null) return { type: 'later', message: `${name} has not reported yet` };
   if (witness && !promotes) return refused(`${name} was formatted as a witness, and cannot be a learner`);
   const learner: Member = { ...identity, address, role: 'learner' };
   if (!promotes) return steps(standing, [[`add ${name} as a learner`, withMember(members, learner)]]);
-  const candidate = wishing(learner, witness ? 'witness' : 'voter', replaces);
+  const candidate = withPromotionTarget(learner, witness ? 'witness' : 'voter', replaces);
   return steps(standing, [
     [`add ${name} as a learner`, withMember(members, candidate)],
     [promotionOf(candidate), promoted(members, candidate)],
   ]);
 }
 
-function wishing(learner: Member, promoteTo: 'voter' | 'witness', replaces: ReplicaId): Member {
+function withPromotionTarget(learner: Member, promoteTo: 'voter' | 'witness', replaces: ReplicaId): Member {
   return { ...asLearner(learner), promoteTo, ...(replaces > 0 && { replaces }) };
 }
 
@@ -120,21 +121,21 @@ function promotionOf({ replicaId, promoteTo, replaces }: Member): string {
 function promote(
   member: Member,
   members: readonly Member[],
-  standing: Standing,
+  standing: ProgressTracker,
   replaces: ReplicaId = member.replaces ?? 0,
 ): Resolution {
   const isWitness = standing.isWitness(member);
   if (isWitness === null)
     return { type: 'later', message: `replica ${member.replicaId} has not reported yet` };
-  const candidate = wishing(member, isWitness ? 'witness' : 'voter', replaces);
+  const candidate = withPromotionTarget(member, isWitness ? 'witness' : 'voter', replaces);
   const promotion = [promotionOf(candidate), promoted(members, candidate)] as const;
-  const wished = member.promoteTo !== undefined && (member.replaces ?? 0) === replaces;
-  if (wished && standing.whyBehind(member) !== '') {
+  const isPromotionRecorded = member.promoteTo !== undefined && (member.replaces ?? 0) === replaces;
+  if (isPromotionRecorded && standing.whyBehind(member) !== '') {
     return nothing(
       `replica ${member.replicaId} will be a ${member.promoteTo}: ${standing.whyBehind(member)}`,
     );
   }
-  if (wished) return steps(standing, [promotion]);
+  if (isPromotionRecorded) return steps(standing, [promotion]);
   return steps(standing, [
     [
       `note that replica ${member.replicaId} is to become a ${candidate.promoteTo}`,
@@ -144,33 +145,33 @@ function promote(
   ]);
 }
 
-function readmit(member: Member, members: readonly Member[], standing: Standing): Resolution {
+function readmit(member: Member, members: readonly Member[], standing: ProgressTracker): Resolution {
   const name = `replica ${member.replicaId}`;
-  const [stranger, another] = standing.strangersOf(member.replicaId);
-  if (stranger === undefined)
+  const [nonMember, another] = standing.strangersOf(member.replicaId);
+  if (nonMember === undefined)
     return standing.isReachable(member)
       ? nothing(`${name} is connected, and has not lost its disk`)
       : refused(`${name} is not connected`);
   if (another !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
-  const reason = standing.whyNotReadmitted(member, stranger);
+  const reason = standing.whyNotReadmitted(member, nonMember);
   if (reason !== '') return refused(`${name} is not admitted again: ${reason}`);
-  const notYet = standing.whyNotYet(stranger) || standing.whyBehind(stranger.identity);
+  const notYet = standing.whyNotYet(nonMember) || standing.whyBehind(nonMember.identity);
   if (notYet !== '') return { type: 'later', message: `${name} is not admitted again: ${notYet}` };
-  return steps(standing, [[`admit ${name} again`, withMember(members, readmitted(member, stranger))]]);
+  return steps(standing, [[`admit ${name} again`, withMember(members, readmitted(member, nonMember))]]);
 }
 
-export function readmitted(member: Member, { identity, address }: Stranger): Member {
+export function readmitted(member: Member, { identity, address }: NonMember): Member {
   return { ...member, incarnation: identity.incarnation, address };
 }
 
-function changeQuorum(size: number, standing: Standing): Resolution {
+function changeQuorum(size: number, standing: ProgressTracker): Resolution {
   const { configuration } = standing.latest;
   const what = size === 0 ? 'a majority' : `${size}`;
   if (configuration.acceptQuorum === size) return nothing(`the accept quorum is ${what} already`);
   return steps(standing, [[`make the accept quorum ${what}`, configuration.members, size]]);
 }
 
-function moveLeader(to: ReplicaId, member: Member | undefined, standing: Standing): Resolution {
+function moveLeader(to: ReplicaId, member: Member | undefined, standing: ProgressTracker): Resolution {
   if (to === 0) {
     const { successor } = standing;
     return successor === null
@@ -187,21 +188,26 @@ function moveLeader(to: ReplicaId, member: Member | undefined, standing: Standin
   return { type: 'hand-over', to, successor: to };
 }
 
-type Draft = readonly [what: string, members: readonly Member[], acceptQuorum?: number];
+type StepDraft = readonly [what: string, members: readonly Member[], acceptQuorum?: number];
 
 /** Each step builds on the previous one. The slots for their `replaces` fields are not known yet. */
-function steps(standing: Standing, drafts: readonly Draft[]): Resolution {
-  const result: Step[] = [];
+function steps(standing: ProgressTracker, drafts: readonly StepDraft[]): Resolution {
+  const result: MembershipStep[] = [];
   let before = standing.latest;
   for (const [what, members, acceptQuorum] of drafts) {
     const configuration = following(before, members, acceptQuorum);
-    result.push(judge(what, before.configuration, configuration, standing));
+    result.push(assessStep(what, before.configuration, configuration, standing));
     before = { slot: before.slot, configuration };
   }
   return { type: 'steps', steps: result };
 }
 
-function judge(what: string, before: Configuration, after: Configuration, standing: Standing): Step {
+function assessStep(
+  what: string,
+  before: Configuration,
+  after: Configuration,
+  standing: ProgressTracker,
+): MembershipStep {
   const whyMute = (identity: Identity): string => standing.whyMute(identity);
   const now = toleranceOf(before, whyMute);
   const then = toleranceOf(after, whyMute);

@@ -8,7 +8,7 @@ import {
   type TokenId,
   TOKENS_LEVEL,
 } from '@kvd/protocol';
-import type { Neighbours } from '../peers/neighbours.js';
+import type { Neighbors } from '../peers/neighbors.js';
 import type { FoundingReplica } from '../api.js';
 
 export class Levels {
@@ -16,7 +16,7 @@ export class Levels {
     /** The highest cluster version that this replica supports. */
     readonly own: number,
     private readonly self: Identity,
-    private readonly neighbours: Neighbours,
+    private readonly neighbours: Neighbors,
     private readonly node: () => PaxosNode,
   ) {}
 
@@ -69,7 +69,7 @@ export class Levels {
     // The fast path: most requests need no particular cluster version.
     if (wanted === 0 || !history.founded || wanted <= this.present) return '';
     if (isLeading && !isEstablished) return null;
-    if (needed <= this.present || (!isLeading && this.isKnownTo(leader, needed))) return '';
+    if (needed <= this.present || (!isLeading && this.isSupportedBy(leader, needed))) return '';
     const members = history.latest?.configuration.members ?? [];
     const older = members.filter((member) => (this.ofMember(member) ?? 0) < needed);
     const who = older.map(({ replicaId }) => replicaId).join(', ') || 'some until a moment ago';
@@ -81,7 +81,7 @@ export class Levels {
   }
 
   /** Does the leader support this cluster version? True while there is no leader, because the request waits for one. */
-  private isKnownTo(leader: ReplicaId, needed: number): boolean {
+  private isSupportedBy(leader: ReplicaId, needed: number): boolean {
     return this.neighbours.of(leader).every(({ level }) => level >= needed);
   }
 }

@@ -30,26 +30,26 @@ import {
 import type { MembersQuery } from '@kvd/protocol';
 import type { MessageOf, Report } from '../wire/peer-codec.js';
 import type { Pending } from '../requests/pending.js';
-import type { Tracer } from '../ground.js';
+import type { Tracer } from '../replica-context.js';
 import { readmitted, type Resolution, resolve } from './changes.js';
-import { HandOver } from './hand-over.js';
+import { LeadershipTransfer } from './leadership-transfer.js';
 import { referralFor, referralIn, WitnessGuard } from './witness-guard.js';
-import { type MembershipHost, Standing } from './standing.js';
-import { surveyOf } from './survey.js';
+import { type MembershipHost, ProgressTracker } from './progress-tracker.js';
+import { buildMembersReport } from './members-report.js';
 
 /** The target of a leadership transfer may take this fraction of the request's timeout to catch up. */
 const CATCH_UP_SHARE = 0.6;
 /** A removed replica stops within this many reports. */
 const LEAVING_REPORTS = 20;
 /** A step that has to wait is traced once per this many reports. */
-const SAY_EVERY = 50;
+const TRACE_EVERY = 50;
 /** One report in this many is broadcast to all replicas, if anything was written since the last broadcast. */
 const TO_ALL_EVERY = 10;
 
 export class Membership {
-  readonly standing: Standing;
+  readonly standing: ProgressTracker;
   private readonly guard: WitnessGuard;
-  private readonly transfer: HandOver;
+  private readonly transfer: LeadershipTransfer;
   private ticks = 0;
   private proposed: {
     readonly slot: Slot;
@@ -57,7 +57,7 @@ export class Membership {
     readonly asked: Pending | null;
   } | null = null;
   private doneSlot: Slot = 0;
-  private readonly everNamed = new Set<string>();
+  private readonly everListed = new Set<string>();
   /** The last tick at which a change was still in progress. */
   private changingAt = 0;
   private asked: { readonly pending: Pending; readonly query: MembersQuery; readonly atTick: number }[] = [];
@@ -69,22 +69,22 @@ export class Membership {
   private introducedTick = 0;
   private reportsToLeader = 0;
   /** The marker of the last report that was broadcast. */
-  private markerToldAll = 0;
+  private lastBroadcastMarker = 0;
 
   /** Has any known configuration ever listed this incarnation? */
-  private wasNamed: boolean;
+  private wasListed: boolean;
   private readonly node: PaxosNode;
   private readonly tracer: Tracer;
 
   constructor(private readonly host: MembershipHost) {
     this.node = host.node;
     this.tracer = host.tracer;
-    this.standing = new Standing(host);
+    this.standing = new ProgressTracker(host);
     this.guard = new WitnessGuard(this.node, this.standing);
-    this.transfer = new HandOver(host);
+    this.transfer = new LeadershipTransfer(host);
     // A replica that was never listed was never asked for a promise.
     const { promised } = host.ports.log.recovered;
-    this.wasNamed = this.node.history.names(host.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
+    this.wasListed = this.node.history.names(host.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
   }
 
   /** With a witness, no log is truncated above this slot. (W1) */
@@ -101,10 +101,10 @@ export class Membership {
     const { node, identity } = this.host;
     this.ticks += 1;
     this.guard.tick();
-    this.wasNamed ||= node.history.all.some(({ configuration }) => memberOf(configuration, identity));
+    this.wasListed ||= node.history.all.some(({ configuration }) => memberOf(configuration, identity));
     this.standing.tick();
     for (const { incarnation } of node.history.latest?.configuration.members ?? [])
-      this.everNamed.add(incarnation);
+      this.everListed.add(incarnation);
     if (!this.isDone) this.changingAt = this.ticks;
     this.transfer.tick();
     this.lead();
@@ -162,7 +162,7 @@ export class Membership {
     const isNamed = latest !== undefined && memberOf(latest.configuration, identity) !== undefined;
     // We may still have to learn something that the sender does not know: that the configuration lists us again.
     const knowsAll = latest !== undefined && chosenThrough >= slot + latest.configuration.alpha - 1;
-    if (incarnation !== identity.incarnation || !this.wasNamed || isNamed || !knowsAll) return;
+    if (incarnation !== identity.incarnation || !this.wasListed || isNamed || !knowsAll) return;
     this.tracer.event('warn', 'removed', { slot });
     this.host.loop.onFailure({ kind: 'removed', slot });
   }
@@ -227,7 +227,7 @@ export class Membership {
     this.dismissalRound = node.confirmedRound;
     if (this.proposed !== null || !this.isDone || !node.canPropose) return;
     // Leadership may have been transferred.
-    if (!this.serveAsked() && node.canPropose) this.actAlone();
+    if (!this.serveRequestedChange() && node.canPropose) this.makeAutomaticChange();
   }
 
   /** Called when the leadership ends. */
@@ -264,7 +264,7 @@ export class Membership {
    */
   isLeaving(incarnation: string): boolean {
     return (
-      this.everNamed.has(incarnation) &&
+      this.everListed.has(incarnation) &&
       this.ticks - this.changingAt < LEAVING_REPORTS * this.standing.reportTicks
     );
   }
@@ -289,7 +289,7 @@ export class Membership {
   }
 
   /** Returns true if a change was proposed. */
-  private serveAsked(): boolean {
+  private serveRequestedChange(): boolean {
     this.asked = this.asked.filter(({ pending }) => !pending.answered);
     const first = this.asked.shift();
     if (!first || first.query.change === null) return false;
@@ -320,13 +320,13 @@ export class Membership {
   private handOver(pending: Pending, { to, successor }: Extract<Resolution, { type: 'hand-over' }>): void {
     const refusal = this.transfer.whyRefused(successor);
     if (refusal !== '') return pending.fail('KVD_MEMBERS_REFUSED', refusal);
-    this.tracer.event('info', 'leader-hand-over', { to, ...this.askedBy(pending) });
-    const report = surveyOf(this, this.host, [], '');
+    this.tracer.event('info', 'leader-hand-over', { to, ...this.requestedBy(pending) });
+    const report = buildMembersReport(this, this.host, [], '');
     this.transfer.begin({ pending, successor, isNamed: to !== 0, report });
   }
 
   /** Makes at most one change that needs no request. */
-  private actAlone(): void {
+  private makeAutomaticChange(): void {
     const { latest } = this.node.history;
     if (!latest) return;
     const { members } = latest.configuration;
@@ -361,18 +361,18 @@ export class Membership {
 
   private readmit(member: Member, members: readonly Member[]): boolean {
     const strangers = this.standing.strangersOf(member.replicaId);
-    const [stranger] = strangers;
-    if (stranger === undefined || member.replicaId === this.host.identity.replicaId) return false;
+    const [nonMember] = strangers;
+    if (nonMember === undefined || member.replicaId === this.host.identity.replicaId) return false;
     const reason =
       (strangers.length > 1 ? 'two processes claim to be this member' : '') ||
-      this.standing.whyNotReadmitted(member, stranger) ||
-      this.standing.whyNotYet(stranger) ||
-      this.standing.whyBehind(stranger.identity) ||
+      this.standing.whyNotReadmitted(member, nonMember) ||
+      this.standing.whyNotYet(nonMember) ||
+      this.standing.whyBehind(nonMember.identity) ||
       (this.host.options.readmit === 'manual' ? 'it waits for kvctl member readmit' : '');
     if (reason !== '')
       return this.refuse(member.replicaId, `lost its disk and is not admitted again yet: ${reason}`);
     return this.proposeAlone(
-      withMember(members, readmitted(member, stranger)),
+      withMember(members, readmitted(member, nonMember)),
       `admit replica ${member.replicaId} again`,
     );
   }
@@ -411,17 +411,17 @@ export class Membership {
 
   private refuse(id: ReplicaId, reason: string): false {
     this.notes.set(id, reason);
-    if ((this.ticks / this.standing.reportTicks) % SAY_EVERY === 0)
+    if ((this.ticks / this.standing.reportTicks) % TRACE_EVERY === 0)
       this.tracer.event('warn', 'member-waits', { member: id, reason });
     return false;
   }
 
   /** Returns false if this is not possible now. */
   private propose(configuration: Configuration, what: string, asked: Pending | null): boolean {
-    const hindrance = this.guard.hindranceOf(configuration);
-    if (hindrance !== null) {
-      this.tracer.event('debug', 'members-change-waits', { what, ...hindrance });
-      if (!hindrance.passes) asked?.fail('KVD_MEMBERS_REFUSED', `${what}: ${hindrance.reason}`);
+    const blocker = this.guard.hindranceOf(configuration);
+    if (blocker !== null) {
+      this.tracer.event('debug', 'members-change-waits', { what, ...blocker });
+      if (!blocker.passes) asked?.fail('KVD_MEMBERS_REFUSED', `${what}: ${blocker.reason}`);
       return false;
     }
     this.guard.endQuiet();
@@ -429,7 +429,7 @@ export class Membership {
     this.proposed = { slot, configuration, asked };
     if (asked) asked.entered = true;
     const { members } = configuration;
-    this.tracer.event('info', 'members-change', { slot, what, ...this.askedBy(asked), members });
+    this.tracer.event('info', 'members-change', { slot, what, ...this.requestedBy(asked), members });
     return true;
   }
 
@@ -437,7 +437,7 @@ export class Membership {
    * The name of the token that requested a change, for logging. Empty if the change was automatic or no token was
    * presented.
    */
-  private askedBy(asked: Pending | null): { readonly by?: string } {
+  private requestedBy(asked: Pending | null): { readonly by?: string } {
     const by = asked === null ? '' : this.host.ports.state.rights.nameOf(asked.token);
     return by === '' ? {} : { by };
   }
@@ -467,12 +467,12 @@ export class Membership {
       hears: neighbours.all.map(({ identity }) => identity),
     };
     this.reportsToLeader += 1;
-    const isDue = this.reportsToLeader >= TO_ALL_EVERY && driver.marker !== this.markerToldAll;
+    const isDue = this.reportsToLeader >= TO_ALL_EVERY && driver.marker !== this.lastBroadcastMarker;
     const toAll = leads || node.leader === 0 || this.ticks <= this.introducedTick || isDue;
     for (const id of toAll ? neighbours.ids : [node.leader]) host.traffic.send(id, report);
     if (!toAll) return;
     this.reportsToLeader = 0;
-    this.markerToldAll = driver.marker;
+    this.lastBroadcastMarker = driver.marker;
   }
 
   private answer(pending: Pending, query: MembersQuery): void {
@@ -491,7 +491,7 @@ export class Membership {
     const steps = resolution?.type === 'steps' ? resolution.steps : [];
     pending.reply({
       type: 'members',
-      report: surveyOf(this, this.host, steps, message),
+      report: buildMembersReport(this, this.host, steps, message),
     });
   }
 }

@@ -13,19 +13,19 @@ import {
   type PaxosNode,
   type Slot,
 } from '@kvd/paxos';
-import type { MembershipHost, Standing } from './standing.js';
+import type { MembershipHost, ProgressTracker } from './progress-tracker.js';
 import type { Report } from '../wire/peer-codec.js';
 
 /** The number of election timeouts between two pauses of other proposals. */
 const QUIET_EVERY = 20;
 
 /** Why a configuration cannot be proposed now. `passes` is true if the condition is transient. */
-export interface Hindrance {
+export interface ProposalBlocker {
   readonly reason: string;
   readonly passes: boolean;
 }
 
-interface Said {
+interface HeldBound {
   readonly through: Slot;
   readonly slot: Slot;
 }
@@ -35,14 +35,14 @@ export class WitnessGuard {
    * Every data voter holds everything durably through the slot `through`. This counts the data voters of all
    * configurations up to that of `slot`.
    */
-  private held: Said = { through: 0, slot: 0 };
+  private held: HeldBound = { through: 0, slot: 0 };
   private ticks = 0;
   private quietTicks = 0;
   private quietAgainTick = 0;
 
   constructor(
     private readonly node: PaxosNode,
-    private readonly standing: Standing,
+    private readonly standing: ProgressTracker,
   ) {}
 
   /**
@@ -87,11 +87,11 @@ export class WitnessGuard {
    * Merges in a bound. Of two bounds, the one that reaches further on this replica wins, because what was once durable
    * stays durable.
    */
-  hear(said: Said): void {
+  hear(bound: HeldBound): void {
     const before = this.held;
     const known = this.heldThrough;
-    this.held = said;
-    if (this.heldThrough < known || (this.heldThrough === known && said.slot < before.slot))
+    this.held = bound;
+    if (this.heldThrough < known || (this.heldThrough === known && bound.slot < before.slot))
       this.held = before;
   }
 
@@ -106,12 +106,14 @@ export class WitnessGuard {
    * data voters hold everything through there. With little in flight, a brief pause of other proposals is enough for
    * that.
    */
-  hindranceOf(next: Configuration): Hindrance | null {
+  hindranceOf(next: Configuration): ProposalBlocker | null {
     const { node, standing } = this;
     if (![next, ...standing.configurations].some(hasWitness)) return null;
     const margin = Math.floor(next.alpha / 2);
     const through = Math.max(node.chosenThrough - margin, this.heldThrough);
-    const newcomers = next.members.filter((member) => member.role === 'voter' && !this.boundsCuts(member));
+    const newcomers = next.members.filter(
+      (member) => member.role === 'voter' && !this.boundsTruncation(member),
+    );
     if (newcomers.length === 0) return null;
     const behind = newcomers.find((member) => (this.standing.durableThrough(member) ?? -1) < through);
     const crowded = node.proposedThrough + 1 > node.chosenThrough + next.alpha - margin;
@@ -128,7 +130,7 @@ export class WitnessGuard {
   }
 
   /** Is the member a data voter alongside a witness, in every configuration that is or will be in force? */
-  private boundsCuts(member: Member): boolean {
+  private boundsTruncation(member: Member): boolean {
     return this.standing.configurations.every(
       (configuration) => hasWitness(configuration) && memberOf(configuration, member)?.role === 'voter',
     );

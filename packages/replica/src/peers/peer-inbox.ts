@@ -1,15 +1,15 @@
 /** Dispatches each peer message to the component of the replica that handles it. */
 import type { Identity, MarkerNumber, Message } from '@kvd/paxos';
 import { errorResponse } from '@kvd/protocol';
-import type { Parts } from '../parts.js';
-import { ForwardsTaken } from '../requests/forwards.js';
+import type { ReplicaComponents } from '../components.js';
+import { ForwardDeduplicator } from '../requests/forwards.js';
 import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
-import type { Notices } from '../notices.js';
+import type { ChangeNotifier } from '../change-notifier.js';
 
 export class PeerInbox {
-  readonly forwardsTaken = new ForwardsTaken();
+  readonly forwardsTaken = new ForwardDeduplicator();
 
-  constructor(private readonly replica: Parts & { readonly notices: Notices }) {}
+  constructor(private readonly replica: ReplicaComponents & { readonly notices: ChangeNotifier }) {}
 
   /** @param marker the sender's last durable write, when it sent this */
   take(from: Identity, marker: MarkerNumber, message: PeerMessage): void {

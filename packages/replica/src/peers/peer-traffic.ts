@@ -25,7 +25,7 @@ export class PeerTraffic {
      * Returns this replica's progress, to include in a response to a peer, or null if the peer's release does not
      * support such responses.
      */
-    private readonly standingFor: (
+    private readonly progressFor: (
       peer: ReplicaId,
     ) => Pick<MessageOf<'forward-answer'>, 'ballot' | 'appliedThrough'> | null,
   ) {}
@@ -36,7 +36,7 @@ export class PeerTraffic {
       let bytes: Uint8Array | null = null;
       for (const id of to) {
         bytes ??= encodePeerMessage(this.driver.marker, message);
-        this.tellAhead(id, message);
+        this.sendPriorityHeartbeat(id, message);
         if (!this.transport.send(id, bytes)) onUnsent?.(id, message.type);
       }
     }
@@ -49,14 +49,14 @@ export class PeerTraffic {
    * Why: a follower would fetch values that are about to arrive. And votes sent earlier would seem to come from an
    *   older disk than ours, and would not count. (S5)
    */
-  private tellAhead(to: ReplicaId, message: PeerMessage): void {
+  private sendPriorityHeartbeat(to: ReplicaId, message: PeerMessage): void {
     if (message.type !== 'heartbeat' || !this.transport.isLate(to)) return;
     this.transport.sendAhead(to, encodePeerMessage(NO_MARKER, { ...message, chosenThrough: 0 }));
   }
 
   /** Returns false if the message was definitely not sent. */
   send(to: ReplicaId, message: PeerMessage): boolean {
-    this.tellAhead(to, message);
+    this.sendPriorityHeartbeat(to, message);
     return this.transport.send(to, encodePeerMessage(this.driver.marker, message));
   }
 
@@ -70,9 +70,9 @@ export class PeerTraffic {
       sink = {
         from: to,
         reply: (forwardId, response) => {
-          const standing = this.standingFor(to);
-          if (standing === null) this.send(to, { type: 'forward-reply', forwardId, response });
-          else this.send(to, { type: 'forward-answer', forwardId, response, ...standing });
+          const progress = this.progressFor(to);
+          if (progress === null) this.send(to, { type: 'forward-reply', forwardId, response });
+          else this.send(to, { type: 'forward-answer', forwardId, response, ...progress });
         },
       };
       this.forwardSinks.set(to, sink);

@@ -3,14 +3,14 @@
  * its result when the slot is applied. A batch is proposed in only one slot, and takes effect if it is chosen there.
  */
 import type { ChosenEntry, Slot, Value } from '@kvd/paxos';
-import { type CommandResult, hasRoomFor, Holdings, type TokenId } from '@kvd/protocol';
+import { type CommandResult, hasCapacityFor, UsageByOwner, type TokenId } from '@kvd/protocol';
 import { compareLeaders, encodeBatch, type LeaderBallot, peekBatchBallot } from '../wire/batch.js';
 import type { ClusterClock } from '../leadership/cluster-clock.js';
-import type { FairShares } from './fair-shares.js';
+import type { FairScheduler } from './fair-scheduler.js';
 import type { Pending } from './pending.js';
-import { TurnQueue } from './turns.js';
+import { RoundRobinQueue } from './concurrency-limiter.js';
 
-interface Proposed {
+interface ProposedBatch {
   readonly ballot: LeaderBallot;
   /** The requests in the order of the commands; null for a request that was handed back to be retried. */
   readonly requests: (Pending | null)[];
@@ -27,18 +27,18 @@ export interface BatcherLimits {
 }
 
 export class Batcher {
-  private readonly queue = new TurnQueue<Pending>();
+  private readonly queue = new RoundRobinQueue<Pending>();
   private queuedBytes = 0;
   /** The queued bytes by token. */
-  private readonly bytesOf = new Holdings();
-  private readonly proposed = new Map<Slot, Proposed>();
+  private readonly bytesOf = new UsageByOwner();
+  private readonly proposed = new Map<Slot, ProposedBatch>();
   /** Commands that were proposed in this leadership and are not applied yet. */
   private underWay = 0;
 
   constructor(
     private readonly limits: BatcherLimits,
     private readonly clock: ClusterClock,
-    private readonly shares: FairShares,
+    private readonly shares: FairScheduler,
   ) {}
 
   get waiting(): number {
@@ -51,7 +51,7 @@ export class Batcher {
   }
 
   hasRoomFor(token: TokenId): boolean {
-    return hasRoomFor(this.bytesOf.of(token), this.queuedBytes, this.limits.queueBytesMax);
+    return hasCapacityFor(this.bytesOf.of(token), this.queuedBytes, this.limits.queueBytesMax);
   }
 
   /** True if a full batch is queued. It gets a slot even while the disk is busy. */
@@ -125,7 +125,7 @@ export class Batcher {
     const proposed = this.proposed.get(entry.slot);
     if (!proposed) return [];
     this.proposed.delete(entry.slot);
-    const isDone = results.length > 0 && isOf(proposed.ballot, entry.value);
+    const isDone = results.length > 0 && isProposedAt(proposed.ballot, entry.value);
     this.end(proposed, isDone);
     if (!isDone) return stillWaiting(proposed);
     for (const [i, pending] of proposed.requests.entries()) {
@@ -170,7 +170,7 @@ export class Batcher {
     return taken.filter((pending) => !pending.answered);
   }
 
-  private end(proposed: Proposed, isDone = false): void {
+  private end(proposed: ProposedBatch, isDone = false): void {
     if (!proposed.isUnderWay) return;
     this.underWay -= proposed.requests.length;
     this.shares.onEnded(proposed.requests, this.bytesOf, isDone ? proposed.atMs : undefined);
@@ -179,12 +179,12 @@ export class Batcher {
 }
 
 /** The requests that still wait for the slot. */
-function stillWaiting({ requests }: Proposed): Pending[] {
+function stillWaiting({ requests }: ProposedBatch): Pending[] {
   return requests.filter((pending) => pending !== null);
 }
 
 /** Was the value proposed at this ballot? A slot has one such value at most. (S4) */
-function isOf(ballot: LeaderBallot, value: Value): boolean {
+function isProposedAt(ballot: LeaderBallot, value: Value): boolean {
   return value.type === 'batch' && compareLeaders(peekBatchBallot(value.bytes), ballot) === 0;
 }
 

@@ -8,7 +8,7 @@
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
 import {
-  Holdings,
+  UsageByOwner,
   NO_TOKEN,
   type Request,
   requestBytesHint,
@@ -18,10 +18,10 @@ import {
   type TokenId,
   TOKENS_LEVEL,
 } from '@kvd/protocol';
-import type { FairShares } from './fair-shares.js';
+import type { FairScheduler } from './fair-scheduler.js';
 import type { Pending } from './pending.js';
-import { TurnQueue } from './turns.js';
-import type { Ground } from '../ground.js';
+import { RoundRobinQueue } from './concurrency-limiter.js';
+import type { ReplicaContext } from '../replica-context.js';
 
 /** The leader gets this many election timeouts to respond before a request is retransmitted. */
 const RESEND_ELECTIONS = 4;
@@ -29,9 +29,9 @@ const RESEND_ELECTIONS = 4;
  * All tokens share the connection to the leader. While several are active, each may have about this many bytes on it,
  * counting its requests and, for each read, a response the size of its last one.
  */
-const LINE_SHARE = 1.5 * 1024 * 1024;
+const LINK_SHARE_BYTES = 1.5 * 1024 * 1024;
 
-interface Sent {
+interface SentForward {
   readonly pending: Pending;
   readonly to: ReplicaId;
   /** The bytes that it is charged on the connection. */
@@ -39,21 +39,21 @@ interface Sent {
 }
 
 export class Forwards {
-  private readonly sent = new Map<number, Sent>();
-  private readonly onLine = new Holdings();
-  private readonly answerBytes = new Map<TokenId, number>();
+  private readonly sent = new Map<number, SentForward>();
+  private readonly bytesOnLink = new UsageByOwner();
+  private readonly responseBytes = new Map<TokenId, number>();
   /** Requests whose token had used up its share of the connection. */
-  private readonly waiting = new TurnQueue<Pending>();
+  private readonly waiting = new RoundRobinQueue<Pending>();
   private readonly resendTicks: number;
 
   constructor(
-    private readonly replica: Ground,
+    private readonly replica: ReplicaContext,
     /**
      * Starts at a random number. The leader may still respond over the current connection to a request from before our
      * restart, and that must not be mistaken for the response to a new one.
      */
     public nextId: number,
-    private readonly shares: Pick<FairShares, 'areOn'>,
+    private readonly shares: Pick<FairScheduler, 'areOn'>,
   ) {
     this.resendTicks = replica.ticks(replica.options.electionTimeoutMs) * RESEND_ELECTIONS;
   }
@@ -74,12 +74,12 @@ export class Forwards {
   }
 
   private readonly hasRoom = (token: TokenId): boolean =>
-    !this.shares.areOn || this.onLine.of(token) < LINE_SHARE;
+    !this.shares.areOn || this.bytesOnLink.of(token) < LINK_SHARE_BYTES;
 
   private bytesOf({ token, request }: Pending): number {
     if (!this.shares.areOn || token === NO_TOKEN || mayLastLong(request)) return 0;
-    const answerBytes = request.type === 'mutate' ? 0 : (this.answerBytes.get(token) ?? 0);
-    return requestBytesHint(request) + answerBytes;
+    const responseBytes = request.type === 'mutate' ? 0 : (this.responseBytes.get(token) ?? 0);
+    return requestBytesHint(request) + responseBytes;
   }
 
   /**
@@ -95,7 +95,7 @@ export class Forwards {
     pending.forwardId = forwardId;
     pending.sentTick = nowTick;
     const bytes = this.bytesOf(pending);
-    if (bytes > 0) this.onLine.add(pending.token, bytes);
+    if (bytes > 0) this.bytesOnLink.add(pending.token, bytes);
     this.sent.set(forwardId, { pending, to, bytes });
     return true;
   }
@@ -115,9 +115,9 @@ export class Forwards {
     if (forward?.to !== from) return null;
     const { pending, bytes } = forward;
     this.forget(pending);
-    if (!this.shares.areOn && this.answerBytes.size > 0) this.answerBytes.clear();
+    if (!this.shares.areOn && this.responseBytes.size > 0) this.responseBytes.clear();
     if (bytes > 0 && pending.request.type !== 'mutate')
-      this.answerBytes.set(pending.token, responseBytesHint(response));
+      this.responseBytes.set(pending.token, responseBytesHint(response));
     return pending;
   }
 
@@ -126,7 +126,7 @@ export class Forwards {
     const lost: Pending[] = [];
     for (const forward of this.sent.values()) {
       if (forward.to !== to) continue;
-      this.takeOffLine(forward);
+      this.releaseLinkBytes(forward);
       if (forward.pending.retrySafe) lost.push(this.lose(forward.pending));
     }
     return lost;
@@ -144,14 +144,14 @@ export class Forwards {
   }
 
   forget(pending: Pending): void {
-    this.takeOffLine(this.sent.get(pending.forwardId));
+    this.releaseLinkBytes(this.sent.get(pending.forwardId));
     this.sent.delete(pending.forwardId);
     pending.forwardId = 0;
   }
 
-  private takeOffLine(forward: Sent | undefined): void {
+  private releaseLinkBytes(forward: SentForward | undefined): void {
     if (forward === undefined || forward.bytes === 0) return;
-    this.onLine.add(forward.pending.token, -forward.bytes);
+    this.bytesOnLink.add(forward.pending.token, -forward.bytes);
     forward.bytes = 0;
   }
 
@@ -171,7 +171,7 @@ export class Forwards {
 const mayLastLong = ({ type }: Request): boolean => type === 'jobs' || type === 'members';
 
 /** A replica numbers its forwards consecutively, so a duplicate is among the most recent ones. */
-const REMEMBERED = 1024;
+const DEDUPLICATION_WINDOW = 1024;
 
 /**
  * Deduplicates requests forwarded by other replicas, so that each is processed once.
@@ -183,7 +183,7 @@ const REMEMBERED = 1024;
  *
  * kvd's connections do not duplicate frames, but safety must not depend on that.
  */
-export class ForwardsTaken {
+export class ForwardDeduplicator {
   /**
    * For each peer, a ring buffer of the most recent forward ids, indexed by the id modulo the buffer's size. 0 marks an
    * empty entry.
@@ -194,17 +194,17 @@ export class ForwardsTaken {
   take(from: ReplicaId, forwardId: number): boolean {
     let taken = this.byPeer.get(from);
     if (taken === undefined) {
-      taken = new Float64Array(REMEMBERED);
+      taken = new Float64Array(DEDUPLICATION_WINDOW);
       this.byPeer.set(from, taken);
     }
-    const place = forwardId % REMEMBERED;
-    if (taken[place] === forwardId) return false;
-    taken[place] = forwardId;
+    const index = forwardId % DEDUPLICATION_WINDOW;
+    if (taken[index] === forwardId) return false;
+    taken[index] = forwardId;
     return true;
   }
 }
 
-interface ToldAnswer {
+interface DeferredResponse {
   readonly pending: Pending;
   /** The leader had applied this slot when it responded. */
   readonly slot: Slot;
@@ -221,9 +221,9 @@ interface ToldAnswer {
  * A request that times out first gets the response that is known by then. A replica that is far behind, because it is
  * joining or was offline, delays nothing: it responds immediately.
  */
-export class ToldAnswers {
+export class DeferredResponses {
   /** The deferred responses, in ascending order of slot. */
-  private waiting: ToldAnswer[] = [];
+  private waiting: DeferredResponse[] = [];
 
   /** @param isApplied returns false if a read of this replica's state would not reflect the slot yet, but soon will */
   constructor(readonly isApplied: (slot: Slot) => boolean) {}

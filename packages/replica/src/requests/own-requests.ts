@@ -1,15 +1,15 @@
 /** Internal requests, which a replica sends to the cluster on its own behalf. */
 import { NO_TOKEN, OWN_TOKEN, type Response } from '@kvd/protocol';
-import type { Now } from '../watches/watch-starts.js';
+import type { CurrentRevisionResult } from '../watches/watch-starts.js';
 import type { Pending } from './pending.js';
-import type { Ground } from '../ground.js';
+import type { ReplicaContext } from '../replica-context.js';
 import type { RequestServer } from './request-server.js';
 
 /** The timeout of the commands that a leader proposes on its own behalf. */
 const COMMAND_MS = 2_000;
 
 export class OwnRequests {
-  constructor(private readonly replica: Ground & { readonly requests: RequestServer }) {}
+  constructor(private readonly replica: ReplicaContext & { readonly requests: RequestServer }) {}
 
   /** Proposes an internal command on the leader. `done` is called when it has been executed or has timed out. */
   readonly propose = (command: Uint8Array, done: (response: Response) => void): void => {
@@ -32,7 +32,7 @@ export class OwnRequests {
    * Requests the cluster's current revision from the leader. A leader of an older release is not asked; "now" is then
    * the revision that this replica knows.
    */
-  askNow(timeoutMs: number, answer: (now: Now) => void): void {
+  askNow(timeoutMs: number, answer: (now: CurrentRevisionResult) => void): void {
     const { node, levels, requests } = this.replica;
     if (!node.isLeading && node.leader !== 0 && !levels.isPrompt(node.leader))
       return answer({ type: 'not-asked' });

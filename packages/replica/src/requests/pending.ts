@@ -150,7 +150,7 @@ export class Pending {
    * the state machine stores it.
    */
   reply(response: Response): void {
-    this.end(this.answerOf(response));
+    this.end(this.responseOf(response));
   }
 
   /** Responds with an error that does not come from the state machine. */
@@ -164,14 +164,14 @@ export class Pending {
    */
   know(response: Response): void {
     this.known =
-      response.type === 'error' ? this.errorOf(response.code, response.message) : this.answerOf(response);
+      response.type === 'error' ? this.errorOf(response.code, response.message) : this.responseOf(response);
   }
 
   tellKnown(): void {
     if (this.known !== null) this.end(this.known);
   }
 
-  private answerOf(response: Response): Response {
+  private responseOf(response: Response): Response {
     const error = response.type === 'result' ? errorIn(response) : null;
     if (error === null || !this.isUnknown(error.code, this.earlierEntered)) return response;
     return unknownOutcome(`${error.code}: ${error.message}; an earlier attempt may have been done`);

@@ -24,18 +24,18 @@ import {
   TOKENS_LEVEL,
 } from '@kvd/protocol';
 import type { ReplySink } from '../api.js';
-import type { Moment, StateMachine } from '../ports.js';
-import { TokenLimits, withToken } from './asking.js';
+import type { ClockReading, StateMachine } from '../ports.js';
+import { TokenLimits, withToken } from './token-limits.js';
 import { Batcher } from './batcher.js';
-import { FairShares } from './fair-shares.js';
-import { Forwards, ToldAnswers } from './forwards.js';
-import { JobDesk } from './job-desk.js';
+import { FairScheduler } from './fair-scheduler.js';
+import { Forwards, DeferredResponses } from './forwards.js';
+import { JobLongPoll } from './job-long-poll.js';
 import { deadlineOf, type Outstanding, Pending } from './pending.js';
 import { StateQueue } from './state-queue.js';
 import { StateReader } from './state-reader.js';
-import { Turns } from './turns.js';
+import { ConcurrencyLimiter } from './concurrency-limiter.js';
 import { WorkerPresence } from './worker-presence.js';
-import type { Ground } from '../ground.js';
+import type { ReplicaContext } from '../replica-context.js';
 import type { Membership } from '../membership/membership.js';
 import type { StateKeeper } from '../state/state-keeper.js';
 import type { Serving } from '../serving.js';
@@ -46,7 +46,7 @@ const SWEEP_TICKS = 5;
 const OUTSTANDING_MAX = 100_000;
 
 /** The parts of the replica that the request server depends on. */
-export interface RequestHost extends Ground {
+export interface RequestHost extends ReplicaContext {
   readonly membership: Membership;
   readonly keeper: StateKeeper;
   readonly serving: Serving;
@@ -58,22 +58,22 @@ export class RequestServer {
   /** The unanswered requests, and some that were answered since the last sweep. */
   requests: Pending[] = [];
   readonly forwards: Forwards;
-  readonly told: ToldAnswers;
+  readonly told: DeferredResponses;
   /** Number of commands in the slot that was applied last. */
   lastCommands = 0;
   private readonly outstanding: Outstanding = { count: 0 };
   readonly limits: TokenLimits;
-  readonly shares: FairShares;
+  readonly shares: FairScheduler;
   private readonly batcher: Batcher;
   private readonly stateQueue = new StateQueue();
   private readonly reader: StateReader;
-  private readonly jobDesk: JobDesk;
+  private readonly jobLongPoll: JobLongPoll;
   private readonly presence: WorkerPresence;
   /** Commands that need many keys of the state are prepared one by one. */
-  private readonly preparations = new Turns(1);
+  private readonly preparations = new ConcurrencyLimiter(1);
   /** Requests that wait for a leader. */
   private held: Pending[] = [];
-  private waitsForTurn = false;
+  private isPumpScheduled = false;
   private readonly node: PaxosNode;
   private readonly state: StateMachine;
   readonly tickMs: number;
@@ -92,7 +92,7 @@ export class RequestServer {
     this.state = replica.ports.state;
     this.tickMs = tickMs;
     this.limits = new TokenLimits(this.outstanding, () => this.state.rights, tickMs);
-    this.shares = new FairShares(tickMs, () => replica.steps.nowMs());
+    this.shares = new FairScheduler(tickMs, () => replica.steps.nowMs());
     const limits = { batchBytes, batchCommands, queueBytesMax: QUEUE_BYTES_MAX };
     this.batcher = new Batcher(limits, replica.clock, this.shares);
     this.reader = new StateReader(
@@ -106,10 +106,10 @@ export class RequestServer {
       },
       this.shares,
     );
-    this.jobDesk = new JobDesk(this.state, (pending) => this.readStale(pending));
+    this.jobLongPoll = new JobLongPoll(this.state, (pending) => this.readStale(pending));
     this.presence = new WorkerPresence(this.state, (command, done) => replica.own.send(command, done));
     this.forwards = new Forwards(replica, firstForwardId, this.shares);
-    this.told = new ToldAnswers((slot) => replica.serving.isApplied(slot));
+    this.told = new DeferredResponses((slot) => replica.serving.isApplied(slot));
   }
 
   get unanswered(): number {
@@ -172,7 +172,7 @@ export class RequestServer {
   private lead(pending: Pending): void {
     pending.attempts += 1;
     const { request } = pending;
-    if (request.type === 'members' && pending.changes && !this.mayBeGuarded)
+    if (request.type === 'members' && pending.changes && !this.mayRequireAuth)
       this.replica.membership.ask(pending, request);
     else if (request.type !== 'mutate' || this.state.readsRanges(request.command))
       this.stateQueue.add(pending);
@@ -187,7 +187,7 @@ export class RequestServer {
    * are not. So these wait for a state that is recent enough: a new leader may not know yet that authentication is
    * enabled.
    */
-  private get mayBeGuarded(): boolean {
+  private get mayRequireAuth(): boolean {
     return this.state.rights.enabled || this.replica.levels.present >= TOKENS_LEVEL;
   }
 
@@ -243,7 +243,7 @@ export class RequestServer {
   private serveJobs(pending: Pending, request: JobsRequest): void {
     if (request.of === 'worker' && !pending.forwarded && this.mayWork(pending.token, request.queue))
       this.presence.onPoll(request, pending.sink);
-    this.jobDesk.ask(pending, request);
+    this.jobLongPoll.ask(pending, request);
   }
 
   /** A token that may only read a queue must not be able to mark its workers as offline. */
@@ -252,7 +252,7 @@ export class RequestServer {
     return !this.state.rights.enabled || this.state.refusalOf(needs, token, this.wallMs) === null;
   }
 
-  private get now(): Moment {
+  private get now(): ClockReading {
     return { clusterMs: this.replica.clock.read(this.state.clusterMs), wallMs: this.agreedMs };
   }
 
@@ -352,15 +352,15 @@ export class RequestServer {
     if (isThrough) this.shares.onNextTurn();
     else this.pumpInNextTurn();
     this.told.pump();
-    this.jobDesk.onApplied();
+    this.jobLongPoll.onApplied();
   }
 
   /** Yields to the event loop, so that other tokens' requests can arrive in the meantime. */
   private pumpInNextTurn(): void {
-    if (this.waitsForTurn) return;
-    this.waitsForTurn = true;
+    if (this.isPumpScheduled) return;
+    this.isPumpScheduled = true;
     this.replica.ports.endOfTurn(() => {
-      this.waitsForTurn = false;
+      this.isPumpScheduled = false;
       this.shares.onNextTurn();
       this.replica.loop.drain();
     });
@@ -458,7 +458,7 @@ export class RequestServer {
       if (this.forwards.takeLate(pending, this.nowTick)) this.retry(pending, 'the leader did not answer');
     }
     this.requests = live;
-    this.jobDesk.sweep();
+    this.jobLongPoll.sweep();
     this.held = this.held.filter((pending) => !pending.answered);
     this.presence.sweep();
   }

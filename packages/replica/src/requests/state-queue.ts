@@ -7,19 +7,19 @@ import type { ConfirmedRead, Slot } from '@kvd/paxos';
 import type { TokenId } from '@kvd/protocol';
 import type { Pending } from './pending.js';
 
-interface Group {
+interface ReadGroup {
   readonly requests: readonly Pending[];
   /** Everything that was proposed before the requests arrived is in a slot up to this one. */
   readonly claimedThrough: Slot;
 }
 
-interface ConfirmedGroup extends Group {
+interface ConfirmedGroup extends ReadGroup {
   readonly slot: Slot;
 }
 
 export class StateQueue {
   private gathering: Pending[] = [];
-  private readonly byToken = new Map<number, Group>();
+  private readonly byToken = new Map<number, ReadGroup>();
   private confirmed: ConfirmedGroup[] = [];
   private nextToken = 1;
 
@@ -35,7 +35,7 @@ export class StateQueue {
   takeToken(claimedThrough: Slot): number | null {
     if (this.gathering.length === 0) return null;
     const token = this.nextToken++;
-    tellOf(this.gathering, 'asked');
+    recordReadPhase(this.gathering, 'asked');
     this.byToken.set(token, { requests: this.gathering, claimedThrough });
     this.gathering = [];
     return token;
@@ -46,7 +46,7 @@ export class StateQueue {
       const group = this.byToken.get(token);
       this.byToken.delete(token);
       if (!group) continue;
-      tellOf(group.requests, 'confirmed');
+      recordReadPhase(group.requests, 'confirmed');
       this.confirmed.push({ slot, ...group });
     }
   }
@@ -79,11 +79,11 @@ export class StateQueue {
   pump(
     appliedThrough: Slot,
     serve: (pending: Pending, slot: Slot) => void,
-    mayGoOn: (token: TokenId) => boolean = () => true,
+    mayProceed: (token: TokenId) => boolean = () => true,
   ): boolean {
     if (this.confirmed.length === 0) return true;
     const rest: ConfirmedGroup[] = [];
-    let isThrough = true;
+    let isDrained = true;
     for (const group of this.confirmed) {
       if (group.slot > appliedThrough) {
         rest.push(group);
@@ -91,17 +91,17 @@ export class StateQueue {
       }
       const requests: Pending[] = [];
       for (const pending of group.requests)
-        if (mayGoOn(pending.token)) serve(pending, Math.min(group.slot, group.claimedThrough));
+        if (mayProceed(pending.token)) serve(pending, Math.min(group.slot, group.claimedThrough));
         else requests.push(pending);
       if (requests.length > 0) rest.push({ ...group, requests });
-      isThrough &&= requests.length === 0;
+      isDrained &&= requests.length === 0;
     }
     this.confirmed = rest;
-    return isThrough;
+    return isDrained;
   }
 }
 
-function tellOf(requests: readonly Pending[], phase: 'asked' | 'confirmed'): void {
+function recordReadPhase(requests: readonly Pending[], phase: 'asked' | 'confirmed'): void {
   for (const { watched } of requests)
     if (watched !== null) watched.tell({ type: 'read', request: watched.name, phase });
 }

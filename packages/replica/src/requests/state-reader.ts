@@ -10,10 +10,10 @@ import {
   type Response,
   type Revision,
 } from '@kvd/protocol';
-import type { Moment, StateMachine } from '../ports.js';
-import type { FairShares } from './fair-shares.js';
+import type { ClockReading, StateMachine } from '../ports.js';
+import type { FairScheduler } from './fair-scheduler.js';
 import type { Pending } from './pending.js';
-import { Turns } from './turns.js';
+import { ConcurrencyLimiter } from './concurrency-limiter.js';
 
 /** The requests that can be served from the state alone. */
 export type StateRequest = Exclude<
@@ -43,14 +43,14 @@ export interface StateReaderHost {
 
 export class StateReader {
   private readonly revisions = new RevisionsBySlot();
-  private readonly turns = new Turns(LONG_READS_MAX, () =>
+  private readonly turns = new ConcurrencyLimiter(LONG_READS_MAX, () =>
     this.shares.areOn ? SHARED_READS_MAX : LONG_READS_MAX,
   );
 
   constructor(
     private readonly state: StateMachine,
     private readonly host: StateReaderHost,
-    private readonly shares: FairShares,
+    private readonly shares: FairScheduler,
   ) {}
 
   onApplied(slot: Slot): void {
@@ -62,7 +62,7 @@ export class StateReader {
    *   arrived is at or below it, and everything that arrived later is above it
    * @throws Error the state could not be read; see fail()
    */
-  read(pending: Pending, request: StateRequest, slot: Slot, now: Moment): void {
+  read(pending: Pending, request: StateRequest, slot: Slot, now: ClockReading): void {
     const { state } = this;
     switch (request.type) {
       case 'get': {
@@ -86,7 +86,7 @@ export class StateReader {
     }
   }
 
-  private readLong(pending: Pending, request: LongRequest, slot: Slot, now: Moment): void {
+  private readLong(pending: Pending, request: LongRequest, slot: Slot, now: ClockReading): void {
     this.turns.run(pending, (release) => {
       const reply = (error: Error | null, response: Response): void => {
         release();
@@ -104,7 +104,7 @@ export class StateReader {
 
   private ask(
     request: LongRequest,
-    now: Moment,
+    now: ClockReading,
     reply: (error: Error | null, response: Response) => void,
   ): void {
     const { state } = this;

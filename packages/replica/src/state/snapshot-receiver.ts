@@ -3,11 +3,11 @@
  * finally replaces the whole state atomically (S10). The attempt is aborted if the peer is silent, the snapshot
  * changes, or its hash is wrong. Another peer is then tried.
  */
-import { type ConfigurationAt, Patience, type ReplicaId, type Slot } from '@kvd/paxos';
+import { type ConfigurationAt, RetransmitTimer, type ReplicaId, type Slot } from '@kvd/paxos';
 import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
 import type { SnapshotInstaller, StateMachine } from '../ports.js';
 
-interface Receiving {
+interface IncomingSnapshot {
   readonly from: ReplicaId;
   readonly installer: SnapshotInstaller;
   snapshotId: number;
@@ -42,19 +42,19 @@ export interface SnapshotReceiverHandler {
 }
 
 export class SnapshotReceiver {
-  private receiving: Receiving | null = null;
+  private receiving: IncomingSnapshot | null = null;
   /** The retransmit timer for requests to the current sender. */
-  private patience: Patience;
+  private patience: RetransmitTimer;
 
   constructor(
     private readonly state: StateMachine,
     private readonly resendTicks: number,
-    private readonly patienceTicks: number,
+    private readonly timeoutTicks: number,
     private readonly handler: SnapshotReceiverHandler,
     /** True for a witness. It needs no state, only the head of the log. (W2) */
     private readonly headOnly: boolean,
   ) {
-    this.patience = new Patience(resendTicks);
+    this.patience = new RetransmitTimer(resendTicks);
   }
 
   get active(): boolean {
@@ -62,7 +62,7 @@ export class SnapshotReceiver {
   }
 
   /** The bytes received so far and the ticks elapsed, or null if no snapshot is being received. */
-  get progress(): Pick<Receiving, 'from' | 'bytes' | 'ticks'> | null {
+  get progress(): Pick<IncomingSnapshot, 'from' | 'bytes' | 'ticks'> | null {
     return this.receiving;
   }
 
@@ -71,7 +71,7 @@ export class SnapshotReceiver {
     const installer = this.state.createInstaller();
     const counts = { snapshotId: 0, sequence: 0, slot: 0, silentTicks: 0, ticks: 0, bytes: 0 };
     this.receiving = { from, installer, ...counts, busy: false, installing: false };
-    this.patience = new Patience(this.resendTicks);
+    this.patience = new RetransmitTimer(this.resendTicks);
     this.ask(this.receiving);
   }
 
@@ -104,7 +104,7 @@ export class SnapshotReceiver {
     if (!receiving || receiving.busy) return;
     receiving.silentTicks += 1;
     const isGone = receiving.silentTicks > GONE_RESENDS * this.resendTicks && !this.isConnected(receiving);
-    if (isGone || receiving.silentTicks > this.patienceTicks) this.abort('the sender is silent');
+    if (isGone || receiving.silentTicks > this.timeoutTicks) this.abort('the sender is silent');
     else if (this.patience.tick()) this.ask(receiving);
   }
 
@@ -123,17 +123,17 @@ export class SnapshotReceiver {
     this.end(receiving, reason, whileInstalling);
   }
 
-  private isConnected({ from }: Receiving): boolean {
+  private isConnected({ from }: IncomingSnapshot): boolean {
     return this.handler.isConnected(from);
   }
 
-  private end(receiving: Receiving, reason: string, whileInstalling: boolean): void {
+  private end(receiving: IncomingSnapshot, reason: string, whileInstalling: boolean): void {
     this.receiving = null;
     receiving.installer.abort();
     this.handler.onAborted(reason, whileInstalling);
   }
 
-  private write(receiving: Receiving, records: Uint8Array): void {
+  private write(receiving: IncomingSnapshot, records: Uint8Array): void {
     receiving.installer.write(records, (error) => {
       if (this.receiving !== receiving) return;
       if (error) {
@@ -147,7 +147,7 @@ export class SnapshotReceiver {
     });
   }
 
-  private install(receiving: Receiving, configurations: readonly ConfigurationAt[]): void {
+  private install(receiving: IncomingSnapshot, configurations: readonly ConfigurationAt[]): void {
     const objection = this.handler.beforeInstall(receiving.slot);
     if (objection !== '') {
       this.abort(objection);
@@ -168,7 +168,7 @@ export class SnapshotReceiver {
     });
   }
 
-  private ask(receiving: Receiving): void {
+  private ask(receiving: IncomingSnapshot): void {
     const { from, snapshotId, sequence } = receiving;
     this.handler.send(from, { type: 'snapshot-fetch', snapshotId, sequence, headOnly: this.headOnly });
   }

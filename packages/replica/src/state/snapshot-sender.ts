@@ -8,7 +8,7 @@ import { PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
 import type { SnapshotReader, StateMachine } from '../ports.js';
 
-interface Sending {
+interface OutgoingSnapshot {
   readonly id: number;
   readonly reader: SnapshotReader;
   sequence: number;
@@ -20,13 +20,13 @@ interface Sending {
 const SENDING_MAX = 2;
 
 export class SnapshotSender {
-  private readonly sending = new Map<ReplicaId, Sending>();
+  private readonly sending = new Map<ReplicaId, OutgoingSnapshot>();
   private readonly opening = new Set<ReplicaId>();
   private nextId = 1;
 
   constructor(
     private readonly state: StateMachine,
-    private readonly patienceTicks: number,
+    private readonly timeoutTicks: number,
     private readonly send: (to: ReplicaId, message: PeerMessage) => void,
     private readonly onFailure: (error: Error) => void,
   ) {}
@@ -68,7 +68,7 @@ export class SnapshotSender {
   tick(): void {
     for (const [to, sending] of this.sending) {
       sending.idleTicks += 1;
-      if (sending.idleTicks > this.patienceTicks) this.close(to);
+      if (sending.idleTicks > this.timeoutTicks) this.close(to);
     }
   }
 
@@ -86,7 +86,13 @@ export class SnapshotSender {
         this.onFailure(error);
         return;
       }
-      const sending: Sending = { id: this.nextId++, reader, sequence: -1, chunk: null, idleTicks: 0 };
+      const sending: OutgoingSnapshot = {
+        id: this.nextId++,
+        reader,
+        sequence: -1,
+        chunk: null,
+        idleTicks: 0,
+      };
       this.sending.set(to, sending);
       this.advance(to, sending);
     });
@@ -98,11 +104,11 @@ export class SnapshotSender {
    */
   private closeFinished(): void {
     for (const [to, { chunk, idleTicks }] of this.sending) {
-      if (chunk?.last && idleTicks >= this.patienceTicks / 10) this.close(to);
+      if (chunk?.last && idleTicks >= this.timeoutTicks / 10) this.close(to);
     }
   }
 
-  private advance(to: ReplicaId, sending: Sending): void {
+  private advance(to: ReplicaId, sending: OutgoingSnapshot): void {
     if (sending.chunk?.last) {
       // The receiver has acknowledged the last chunk.
       this.close(to);
@@ -122,7 +128,7 @@ export class SnapshotSender {
     });
   }
 
-  private sendChunk(to: ReplicaId, sending: Sending): void {
+  private sendChunk(to: ReplicaId, sending: OutgoingSnapshot): void {
     if (!sending.chunk) return;
     const { id: snapshotId, sequence, reader, chunk } = sending;
     const { slot, configurations } = reader;

@@ -6,7 +6,7 @@
 import { type Digest, majorityOf, type ReplicaId, type Slot } from '@kvd/paxos';
 
 export const DIGEST_SLOTS = 1024;
-const KEPT = 8;
+const DIGESTS_RETAINED = 8;
 const NONE: Digest = { slot: 0, hash: '' };
 /** Sent instead of a hash if all voters have responded and no hash has a majority. */
 export const SPLIT = 'split';
@@ -25,7 +25,7 @@ export class StateDigests {
     if (slot % this.everySlots !== 0) return;
     this.own = { slot, hash: stateHash() };
     this.kept.push(this.own);
-    if (this.kept.length > KEPT) this.kept.shift();
+    if (this.kept.length > DIGESTS_RETAINED) this.kept.shift();
   }
 
   onPeer(peer: ReplicaId, digest: Digest): void {

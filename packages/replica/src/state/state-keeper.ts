@@ -15,10 +15,10 @@ import {
 } from '@kvd/paxos';
 import { type CommandResult, KvdError } from '@kvd/protocol';
 import type { ReplicaOptions, ReplicaPorts, ReplicaStatus } from '../api.js';
-import { LogCutter } from '../log/log-cutter.js';
+import { LogTruncator } from '../log/log-truncator.js';
 import type { LogDriver } from '../log/log-driver.js';
 import { logHeadOf } from '../log/log-head.js';
-import type { Ground, Tracer } from '../ground.js';
+import type { ReplicaContext, Tracer } from '../replica-context.js';
 import { Applier, type ApplierHandler } from './applier.js';
 import { ApplyError, type ApplyFailure, ApplyFailureTracker } from './apply-failure.js';
 import { StateDigests } from './state-digests.js';
@@ -28,17 +28,17 @@ import { SnapshotSender } from './snapshot-sender.js';
 import type { PeerMessage } from '../wire/peer-codec.js';
 import type { Membership } from '../membership/membership.js';
 
-const SNAPSHOT_PATIENCE_MS = 30_000;
+const SNAPSHOT_TIMEOUT_MS = 30_000;
 /** The interval between attempts to repair the state. */
 const REPAIR_EVERY_MS = 1000;
 /** The same while the replica is stuck on an apply failure. Each attempt reloads the state, and few succeed. */
 const STUCK_REPAIR_EVERY_MS = 5000;
-const RELOAD_TRIAL_MS = 60_000;
+const RELOAD_PROBATION_MS = 60_000;
 /** The snapshot id of a message that carries only the head of the log. */
 const HEAD_ONLY = 1;
 
 /** The parts of the replica that the state keeper depends on. */
-export interface KeeperHost extends Ground {
+export interface KeeperHost extends ReplicaContext {
   readonly membership: Membership;
   readonly loop: {
     onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void;
@@ -51,7 +51,7 @@ export interface KeeperHost extends Ground {
 export class StateKeeper {
   readonly trust: StateTrust;
   readonly applier: Applier;
-  readonly cutter: LogCutter;
+  readonly cutter: LogTruncator;
   readonly digests: StateDigests;
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
@@ -61,11 +61,11 @@ export class StateKeeper {
   /** The number of ticks on which a repair of the distrusted state was possible. */
   private repairTicks = 0;
   /** The last peer that was asked for a snapshot and had none. */
-  private emptyHanded: ReplicaId = 0;
+  private lastPeerWithoutSnapshot: ReplicaId = 0;
   /**
    * Ticks until a snapshot may be requested again, if the only reason is that the log does not reach back to the state.
    */
-  private askPauseTicks = 0;
+  private snapshotBackoffTicks = 0;
   /** True while the learner is killed by chaos testing. */
   private isLearnerDown = false;
 
@@ -84,31 +84,31 @@ export class StateKeeper {
     this.driver = driver;
     this.tracer = replica.tracer;
     const send = (to: ReplicaId, message: PeerMessage): void => void replica.traffic.send(to, message);
-    const patience = replica.ticks(SNAPSHOT_PATIENCE_MS);
-    this.trust = new StateTrust(replica.ticks(RELOAD_TRIAL_MS));
+    const timeoutTicks = replica.ticks(SNAPSHOT_TIMEOUT_MS);
+    this.trust = new StateTrust(replica.ticks(RELOAD_PROBATION_MS));
     this.applyFailures = new ApplyFailureTracker(state);
     this.digests = new StateDigests(options.digestSlots);
     const handler: ApplierHandler = {
       onApplied: (entry, results) => this.onApplied(entry, results),
       onAppliedLate: () => replica.loop.progress(),
       onStateBehindLog: () => {
-        if (this.askPauseTicks === 0) this.startSnapshot(this.anyPeer());
+        if (this.snapshotBackoffTicks === 0) this.startSnapshot(this.anyPeer());
       },
       onStateFailure: (error) => this.onFailure(error),
       wantChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
       onFlush: () => ports.listeners?.onStateWork?.('flush'),
     };
     this.applier = new Applier(state, log, driver, options.tickMs, handler, options.flushMs);
-    this.sender = new SnapshotSender(state, patience, send, (error) => this.onSnapshotUnreadable(error));
+    this.sender = new SnapshotSender(state, timeoutTicks, send, (error) => this.onSnapshotUnreadable(error));
     this.receiver = new SnapshotReceiver(
       state,
       replica.ticks(options.electionTimeoutMs),
-      patience,
+      timeoutTicks,
       {
         send,
         isConnected: (peer) => replica.neighbours.has(peer),
         onRefused: (from) => {
-          this.emptyHanded = from;
+          this.lastPeerWithoutSnapshot = from;
         },
         beforeInstall: (slot) => this.beforeInstall(slot),
         onInstalled: (slot, configurations) => this.onInstalled(slot, configurations),
@@ -116,7 +116,7 @@ export class StateKeeper {
       },
       options.witness ?? false,
     );
-    this.cutter = new LogCutter(options.snapshotSlots, state, node, driver, {
+    this.cutter = new LogTruncator(options.snapshotSlots, state, node, driver, {
       keepFrom: () => this.sender.keepFrom,
       readFrom: () => replica.logReadFrom(),
       heldThrough: () => replica.membership.heldThrough,
@@ -161,7 +161,7 @@ export class StateKeeper {
 
   tick(): void {
     this.trust.tick();
-    this.askPauseTicks = Math.max(0, this.askPauseTicks - 1);
+    this.snapshotBackoffTicks = Math.max(0, this.snapshotBackoffTicks - 1);
     this.applier.tick();
     this.sender.tick();
     this.receiver.tick();
@@ -215,7 +215,7 @@ export class StateKeeper {
     const isReloading = this.trust.repair?.type === 'reloading';
     if (this.isLearnerDown || isReloading || wanted === null || this.receiver.active) return;
     // A peer that has truncated its log may be a witness, or need repair itself.
-    const from = wanted === this.emptyHanded ? (this.anyPeer(wanted) ?? wanted) : wanted;
+    const from = wanted === this.lastPeerWithoutSnapshot ? (this.anyPeer(wanted) ?? wanted) : wanted;
     this.tracer.event('info', 'snapshot-wanted', { from, appliedThrough: this.ports.state.appliedThrough });
     this.receiver.start(from);
   }
@@ -257,14 +257,14 @@ export class StateKeeper {
     this.node.digest = this.digests.own;
     this.node.step({ type: 'snapshot-installed', slot, configurations });
     this.replica.loop.onSkipped(slot);
-    this.believe('snapshot');
+    this.resumeTrusted('snapshot');
     this.replica.loop.progress();
   }
 
   private onAborted(reason: string, whileInstalling: boolean): void {
     this.tracer.event('warn', 'snapshot-aborted', { reason });
     // Back off, because the next peer may have nothing to offer either.
-    this.askPauseTicks = this.replica.ticks(this.options.electionTimeoutMs);
+    this.snapshotBackoffTicks = this.replica.ticks(this.options.electionTimeoutMs);
     if (!this.trust.isTrusted) this.trust.onNoSnapshot(whileInstalling);
     // The failed store must be reopened. It could take a long time until a flush fails and reveals that.
     else if (whileInstalling && !this.isLearnerDown) this.onInstallFailure(reason);
@@ -299,7 +299,7 @@ export class StateKeeper {
    * this state.
    */
   restoreLearner(recovered: () => RecoveredLog, done: () => void): void {
-    this.readAnew((error) => {
+    this.reloadFromDisk((error) => {
       this.isLearnerDown = false;
       done();
       if (error) this.onFailure(error);
@@ -358,7 +358,7 @@ export class StateKeeper {
   }
 
   /** Trusts the state again, and resumes from its current position. */
-  private believe(how: 'reload' | 'snapshot'): void {
+  private resumeTrusted(how: 'reload' | 'snapshot'): void {
     const wasTrusted = this.trust.isTrusted;
     if (!wasTrusted && how === 'snapshot' && !this.isDistrustedForBug)
       this.ports.listeners?.onStateRebuilt?.(this.trust.reason);
@@ -380,7 +380,7 @@ export class StateKeeper {
     else this.trust.onNoSnapshot(false);
   }
 
-  private readAnew(done: (error: Error | null) => void): void {
+  private reloadFromDisk(done: (error: Error | null) => void): void {
     const ended = this.ports.listeners?.onStateWork?.('reload');
     this.ports.state.reload((error) => {
       ended?.(error);
@@ -391,16 +391,16 @@ export class StateKeeper {
   private reload(): void {
     this.trust.onReloadBegun();
     this.sender.closeAll();
-    this.readAnew((error) => {
+    this.reloadFromDisk((error) => {
       // The state is reloaded again when the learner is restored.
       if (this.isLearnerDown) return this.trust.onReloadInterrupted();
-      const isBelieved = this.trust.onReloaded(this.anyPeer() !== null);
+      const isTrustworthy = this.trust.onReloaded(this.anyPeer() !== null);
       const { appliedThrough, configurations } = this.ports.state;
       if (error) this.tracer.event('error', 'state-reload-failed', { error: error.message });
       // The last write of an installation reported a failure, but is on disk. (S10)
-      else if (isBelieved && appliedThrough > this.node.chosenThrough)
+      else if (isTrustworthy && appliedThrough > this.node.chosenThrough)
         this.onInstalled(appliedThrough, configurations);
-      else if (isBelieved) this.believe('reload');
+      else if (isTrustworthy) this.resumeTrusted('reload');
       this.replica.loop.progress();
     });
   }

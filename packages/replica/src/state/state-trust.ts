@@ -49,7 +49,7 @@ export class StateTrust {
   private ticks = 0;
 
   /** @param probationTicks how long a reloaded state must work before its next failure counts as a first failure */
-  constructor(private readonly trialTicks: number) {}
+  constructor(private readonly probationTicks: number) {}
 
   tick(): void {
     this.ticks += 1;
@@ -77,7 +77,7 @@ export class StateTrust {
    */
   onFailure(reason: string, hasPeer: boolean): void {
     if (this.now.type === 'distrusted') return;
-    const isRepeated = this.ticks - this.now.reloadedAtTick < this.trialTicks;
+    const isRepeated = this.ticks - this.now.reloadedAtTick < this.probationTicks;
     const repair: Repair = { type: 'reload', believes: !(isRepeated && hasPeer) };
     this.now = { type: 'distrusted', reason, isContradicted: false, repair };
   }

@@ -8,21 +8,21 @@
  */
 
 /** `at` is on a clock common to all replicas, and later than every step that led to this one. */
-export type Ordered<S extends ToldStep> = S & {
+export type Ordered<S extends ReportedStep> = S & {
   /** True if the cause of this step was not reported: its report is late, or was lost. */
   readonly untold?: true;
 };
 
-interface Moment {
+interface StepTiming {
   readonly replica: number;
   readonly atMs: number;
   /** When the step was emitted, on the common clock; null while it is waiting. */
   shownMs: number | null;
 }
 
-interface Waiting<S> {
+interface QueuedStep<S> {
   readonly step: S;
-  readonly moment: Moment;
+  readonly moment: StepTiming;
   readonly causes: readonly StepName[];
   readonly names: readonly StepName[];
   readonly heardMs: number;
@@ -34,19 +34,19 @@ interface Waiting<S> {
  */
 const SETTLED_MS = 200;
 /** A step waits no longer than this for its causes. */
-export const PATIENCE_MS = 1_000;
+export const CAUSE_TIMEOUT_MS = 1_000;
 /** The minimum time between two steps on one replica, or between a cause and its effect. */
 const TICK_MS = 0.001;
 const NAMES_KEPT = 50_000;
 
-export class StepOrder<S extends ToldStep> {
-  readonly #queues = new Map<number, Waiting<S>[]>();
+export class StepOrder<S extends ReportedStep> {
+  readonly #queues = new Map<number, QueuedStep<S>[]>();
   readonly #lastMs = new Map<number, number>();
-  readonly #told = new Map<StepName, Moment>();
+  readonly #reported = new Map<StepName, StepTiming>();
   /** Steps that were reported before their causes, by the name of the cause. */
-  readonly #early = new Map<StepName, Moment[]>();
+  readonly #early = new Map<StepName, StepTiming[]>();
   /** The names that forwarded requests have at the leader. */
-  readonly #passedOn = new Map<string, string>();
+  readonly #forwardedAs = new Map<string, string>();
   readonly #clocks = new ClockShifts();
 
   get isEmpty(): boolean {
@@ -56,7 +56,7 @@ export class StepOrder<S extends ToldStep> {
   /** @param steps the steps of each replica, in the order in which they happened there */
   add(steps: readonly S[], nowMs: number): void {
     for (const step of steps) this.#add(step, nowMs);
-    for (const map of [this.#told, this.#early, this.#passedOn]) forgetOldest(map);
+    for (const map of [this.#reported, this.#early, this.#forwardedAs]) forgetOldest(map);
   }
 
   /**
@@ -75,55 +75,55 @@ export class StepOrder<S extends ToldStep> {
 
   #add(step: S, heardMs: number): void {
     const { type, replica = 0, request = '', as = '' } = step;
-    if (type === 'forwarded') this.#passedOn.set(request, as);
+    if (type === 'forwarded') this.#forwardedAs.set(request, as);
     // The replica now leads and handles the request itself, or it was restarted and reuses the name for another
     // request.
     const own = type === 'read' || type === 'received' ? [request] : (step.requests ?? []);
-    for (const name of own) this.#passedOn.delete(name);
+    for (const name of own) this.#forwardedAs.delete(name);
     // Since release 0.2.0, leaders report the votes that they counted. For older ones it is enough that their proposal
     // was reported.
-    const decided = type === 'chosen' && (step.votes !== undefined || this.#told.has(proposalOf(step)));
-    const causes = causesOf(step, decided, this.#passedOn.get(request));
+    const decided = type === 'chosen' && (step.votes !== undefined || this.#reported.has(proposalOf(step)));
+    const causes = causesOf(step, decided, this.#forwardedAs.get(request));
     const names = namesOf(step, decided);
-    const moment: Moment = { replica, atMs: step.at, shownMs: null };
+    const timing: StepTiming = { replica, atMs: step.at, shownMs: null };
     for (const name of causes) {
-      const cause = this.#told.get(name);
-      if (cause !== undefined) this.#clocks.compare(cause, moment);
-      else this.#early.set(name, [...(this.#early.get(name) ?? []), moment]);
+      const cause = this.#reported.get(name);
+      if (cause !== undefined) this.#clocks.compare(cause, timing);
+      else this.#early.set(name, [...(this.#early.get(name) ?? []), timing]);
     }
     for (const name of names) {
       // A restarted replica reuses request names. A slot has only one history.
-      if (this.#told.has(name) && step.slot !== undefined) continue;
-      this.#told.set(name, moment);
+      if (this.#reported.has(name) && step.slot !== undefined) continue;
+      this.#reported.set(name, timing);
       // Steps that were emitted without their cause long ago belong to an earlier request with this name.
-      const isLate = ({ shownMs }: Moment): boolean =>
-        shownMs !== null && Math.abs(step.at - shownMs) > 2 * PATIENCE_MS;
+      const isLate = ({ shownMs }: StepTiming): boolean =>
+        shownMs !== null && Math.abs(step.at - shownMs) > 2 * CAUSE_TIMEOUT_MS;
       if (step.request !== undefined)
         this.#early.set(name, this.#early.get(name)?.filter((each) => !isLate(each)) ?? []);
-      for (const effect of this.#early.get(name) ?? []) this.#clocks.compare(moment, effect);
+      for (const effect of this.#early.get(name) ?? []) this.#clocks.compare(timing, effect);
     }
     const queue = this.#queues.get(replica) ?? [];
-    queue.push({ step, moment, causes, names, heardMs });
+    queue.push({ step, moment: timing, causes, names, heardMs });
     this.#queues.set(replica, queue);
   }
 
   /** The earliest step that is not waiting for a cause or, if there is none, a step that has waited too long. */
-  #next(nowMs: number): Waiting<S> | null {
+  #next(nowMs: number): QueuedStep<S> | null {
     const free = this.#earliest(nowMs - SETTLED_MS, (head) => this.#isFree(head));
     if (free !== null) return free;
-    const late = this.#earliest(nowMs - PATIENCE_MS, () => true);
-    return late === null ? null : this.#keeperOf(late);
+    const late = this.#earliest(nowMs - CAUSE_TIMEOUT_MS, () => true);
+    return late === null ? null : this.#blockerOf(late);
   }
 
   /** Compares the first steps of all replicas, and returns the earliest that was received by that time. */
-  #earliest(heardByMs: number, isMeant: (head: Waiting<S>) => boolean): Waiting<S> | null {
-    let earliest: Waiting<S> | null = null;
+  #earliest(heardByMs: number, isEligible: (head: QueuedStep<S>) => boolean): QueuedStep<S> | null {
+    let earliest: QueuedStep<S> | null = null;
     let earliestMs = Number.POSITIVE_INFINITY;
     for (const [replica, queue] of this.#queues) {
       const head = queue[0];
       if (head === undefined || head.heardMs > heardByMs) continue;
       const atMs = head.moment.atMs + this.#clocks.of(replica);
-      if (atMs >= earliestMs || !isMeant(head)) continue;
+      if (atMs >= earliestMs || !isEligible(head)) continue;
       earliest = head;
       earliestMs = atMs;
     }
@@ -131,36 +131,38 @@ export class StepOrder<S extends ToldStep> {
   }
 
   /** Steps may wait for each other in a chain. Returns the one at its end, which blocks all the others. */
-  #keeperOf(late: Waiting<S>): Waiting<S> {
+  #blockerOf(late: QueuedStep<S>): QueuedStep<S> {
     const seen = new Set([late]);
-    for (let keeper = late; ; ) {
-      const cause = keeper.causes.map((name) => this.#told.get(name)).find((told) => told?.shownMs === null);
+    for (let blocker = late; ; ) {
+      const cause = blocker.causes
+        .map((name) => this.#reported.get(name))
+        .find((told) => told?.shownMs === null);
       const next = cause === undefined ? undefined : this.#queues.get(cause.replica)?.[0];
-      if (next === undefined || seen.has(next)) return keeper;
+      if (next === undefined || seen.has(next)) return blocker;
       seen.add(next);
-      keeper = next;
+      blocker = next;
     }
   }
 
-  #show(waiting: Waiting<S>): Ordered<S> {
-    const { step, moment, causes, names } = waiting;
-    const { replica } = moment;
+  #show(waiting: QueuedStep<S>): Ordered<S> {
+    const { step, moment: timing, causes, names } = waiting;
+    const { replica } = timing;
     const isUntold = !this.#isFree(waiting);
     this.#queues.get(replica)?.shift();
-    const before = causes.map((name) => this.#told.get(name)?.shownMs ?? Number.NEGATIVE_INFINITY);
+    const before = causes.map((name) => this.#reported.get(name)?.shownMs ?? Number.NEGATIVE_INFINITY);
     const after = names.flatMap((name) => this.#early.get(name) ?? []);
     const earliest = Math.max(this.#lastMs.get(replica) ?? 0, ...before) + TICK_MS;
     // When a step is reported very late, steps that it caused may already have been emitted.
     const latest = Math.min(...after.map(({ shownMs }) => shownMs ?? Number.POSITIVE_INFINITY)) - TICK_MS;
-    const at = rounded(Math.max(earliest, Math.min(latest, moment.atMs + this.#clocks.of(replica))));
-    moment.shownMs = at;
+    const at = rounded(Math.max(earliest, Math.min(latest, timing.atMs + this.#clocks.of(replica))));
+    timing.shownMs = at;
     this.#lastMs.set(replica, at);
     return isUntold ? { ...step, at, untold: true } : { ...step, at };
   }
 
   /** True if all causes of the step have been emitted. */
-  #isFree({ causes }: Waiting<S>): boolean {
-    return causes.every((name) => typeof this.#told.get(name)?.shownMs === 'number');
+  #isFree({ causes }: QueuedStep<S>): boolean {
+    return causes.every((name) => typeof this.#reported.get(name)?.shownMs === 'number');
   }
 }
 
@@ -179,7 +181,7 @@ function forgetOldest(map: Map<string, unknown>): void {
 // that it causes refers to one of those names.
 
 /** The fields of a step (LIVE.md) that matter here. */
-export interface ToldStep {
+export interface ReportedStep {
   readonly type: string;
   /** Time in ms by the clock of the replica. */
   readonly at: number;
@@ -206,7 +208,7 @@ const GAVE_UP: ReadonlySet<unknown> = new Set(['KVD_TIMEOUT', 'KVD_OUTCOME_UNKNO
  * The names of a step.
  * @param decided true if the step is the first on any replica to establish that a slot is chosen
  */
-function namesOf(step: ToldStep, decided: boolean): StepName[] {
+function namesOf(step: ReportedStep, decided: boolean): StepName[] {
   const { type, replica, slot, ballot, request, as } = step;
   switch (type) {
     case 'forwarded':
@@ -234,13 +236,13 @@ function namesOf(step: ToldStep, decided: boolean): StepName[] {
  *
  * @param forwardedAs the leader's name for the request that is answered, or undefined if it was not forwarded
  */
-function causesOf(step: ToldStep, decided: boolean, passedOnAs: string | undefined): StepName[] {
+function causesOf(step: ReportedStep, decided: boolean, forwardedAs: string | undefined): StepName[] {
   const { type, replica, slot, ballot = '', request, from, to, votes = [], error } = step;
   switch (type) {
     case 'received':
       return typeof from === 'number' ? [`passed on ${request}`] : [];
     case 'answered':
-      return passedOnAs === undefined || GAVE_UP.has(error) ? [] : [`answered ${passedOnAs}`];
+      return forwardedAs === undefined || GAVE_UP.has(error) ? [] : [`answered ${forwardedAs}`];
     case 'accepted':
       return isOf(ballot, replica) ? [] : [`proposed ${slot} ${ballot}`];
     case 'chosen':
@@ -257,7 +259,7 @@ function causesOf(step: ToldStep, decided: boolean, passedOnAs: string | undefin
 }
 
 /** The name that a replica's proposal has, at whatever ballot. */
-function proposalOf({ slot, replica }: ToldStep): StepName {
+function proposalOf({ slot, replica }: ReportedStep): StepName {
   return `proposed ${slot} by ${replica}`;
 }
 
@@ -267,7 +269,7 @@ function isOf(ballot: string, replica: number | undefined): boolean {
 }
 
 /** When something happened, by the clock of its replica. */
-export interface Reading {
+export interface StepTimestamp {
   readonly replica: number;
   readonly atMs: number;
 }
@@ -290,7 +292,7 @@ export class ClockShifts {
   }
 
   /** Records that the effect came after the cause. */
-  compare(cause: Reading, effect: Reading): void {
+  compare(cause: StepTimestamp, effect: StepTimestamp): void {
     const { replica: from } = cause;
     const { replica: to } = effect;
     const ms = effect.atMs - cause.atMs;

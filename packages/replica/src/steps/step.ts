@@ -89,6 +89,6 @@ export function stepJson(replica: ReplicaId, at: number, step: Step): JsonFields
   if (step.type !== 'received') return { ...where, ...step };
   const { about, ...rest } = step;
   // The range of a command has a `from`, too, but `from` is the sender here.
-  const { from: _from, to: _to, ...said } = about;
-  return { ...where, ...rest, key: null, operation: null, ...said };
+  const { from: _from, to: _to, ...summary } = about;
+  return { ...where, ...rest, key: null, operation: null, ...summary };
 }

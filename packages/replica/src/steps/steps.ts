@@ -27,14 +27,14 @@ interface Proposal {
   readonly value: Value;
 }
 
-export class Steps {
+export class StepTracer {
   /** The slot and the ballot of this replica's last proposal. A retransmitted `accept` is not a new step. */
   private ballot: Ballot | null = null;
   private proposedThrough: Slot = 0;
   private requests = 0;
   /** The requests of batches that have a slot and were not sent yet. */
   private readonly batches = new Map<Slot, readonly Pending[]>();
-  private readonly votes = new Votes();
+  private readonly votes = new VoteTracker();
   private promised = '';
   private probed = '';
   /** The reason for the next campaign, if there is a more specific one than the leader's silence. */
@@ -213,7 +213,7 @@ function endOf(response: Response): Pick<Extract<Step, { type: 'answered' }>, 'r
 }
 
 /** Tracks which votes have reached this leader, so that observers can see which votes chose a slot. */
-export class Votes {
+export class VoteTracker {
   /** The ballot at which this replica last proposed. */
   ballot: Ballot = ZERO_BALLOT;
   private readonly slots = new Map<Slot, ReplicaId[]>();

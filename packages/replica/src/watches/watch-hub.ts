@@ -28,10 +28,10 @@
  */
 import {
   type ErrorCode,
-  hasRoomFor,
+  hasCapacityFor,
   type HistoryPage,
   type HistoryPosition,
-  Holdings,
+  UsageByOwner,
   NO_TOKEN,
   type Revision,
   type RevisionEvents,
@@ -44,17 +44,17 @@ import type { StateMachine } from '../ports.js';
 import type { Pending } from '../requests/pending.js';
 import { ProgressSchedule, SlowClients, WatchClient, Watcher, type WatchGroup } from './watcher.js';
 import { hasCode, RecentRevisions, WatchReads } from './watch-reads.js';
-import type { Tracer } from '../ground.js';
+import type { Tracer } from '../replica-context.js';
 import {
   type Change,
   changesOfPage,
   changesSince,
   keyOf,
-  type Portion,
-  SharedPortions,
+  type EventChunk,
+  SharedEventChunks,
 } from './watch-messages.js';
 import { MissedChanges, WatchRanges } from './watch-ranges.js';
-import { type Now, type Unknown, WatchStarts } from './watch-starts.js';
+import { type CurrentRevisionResult, type CurrentRevisionError, WatchStarts } from './watch-starts.js';
 
 /** A watcher without events gets a progress notification at about this interval. */
 const PROGRESS_MS = 5_000;
@@ -66,7 +66,7 @@ export interface WatchHubOptions {
   /** How long watches stay open without a leader. Defaults to forever. */
   readonly leaderlessMs?: number;
   /** Requests the cluster's current revision. If absent, this state's revision is used. */
-  readonly askNow?: (answer: (now: Now) => void) => void;
+  readonly askNow?: (answer: (now: CurrentRevisionResult) => void) => void;
   /** The history could not be read, so the state has failed. */
   readonly onStateFailure?: (error: Error) => void;
 }
@@ -76,7 +76,7 @@ export type WatchedState = Pick<
   'revision' | 'compactRevisionOf' | 'takeRevisions' | 'watchRevisions' | 'history'
 >;
 
-interface Ending {
+interface WatchEndReason {
   readonly code: ErrorCode;
   readonly message: string;
 }
@@ -99,7 +99,7 @@ export class WatchHub {
   private live: Revision = 0;
   private count = 0;
   /** Counts the watches of each token. */
-  private readonly watchesOf = new Holdings();
+  private readonly watchesOf = new UsageByOwner();
   private leaderlessTicks = 0;
   private stopped = false;
 
@@ -126,7 +126,7 @@ export class WatchHub {
     this.slow = new SlowClients(tickMs, {
       resume: (watcher) => this.advance(watcher),
       onWait: (watcher) => this.endIfCompacted(watcher),
-      onBehind: sayBehind,
+      onBehind: notifyBehind,
       onTooSlow: ({ stalled }, message) => {
         this.tracer.event('warn', 'watch-too-slow', { watches: stalled.size, message });
         for (const watcher of stalled) this.end(watcher, { code: 'KVD_WATCH_TOO_SLOW', message });
@@ -146,10 +146,10 @@ export class WatchHub {
 
   open(sink: WatchSink, watchId: number, request: WatchRequest): void {
     const fromRevision = request.fromRevision === 0 ? this.state.revision + 1 : request.fromRevision;
-    const twin = this.clients.get(sink)?.watches.get(watchId);
-    if (twin !== undefined) {
+    const duplicate = this.clients.get(sink)?.watches.get(watchId);
+    if (duplicate !== undefined) {
       // The messages of two watches with the same id could not be distinguished.
-      this.end(twin, {
+      this.end(duplicate, {
         code: 'KVD_BAD_REQUEST',
         message: `watch id ${watchId} is used twice: both are ended`,
       });
@@ -187,7 +187,7 @@ export class WatchHub {
     this.starts.seal();
   }
 
-  private onNow(watchers: readonly Watcher[], now: Revision | Unknown): void {
+  private onNow(watchers: readonly Watcher[], now: Revision | CurrentRevisionError): void {
     for (const watcher of watchers) {
       if (watcher.mode !== 'starting') continue;
       if (typeof now === 'number') watcher.beginAfter(now);
@@ -235,7 +235,7 @@ export class WatchHub {
     if (this.count === 0) return;
     let touched = new Map<WatchGroup, Change[]>();
     const tell = (): void => {
-      for (const [group, changes] of touched) this.tellLive(group, changes);
+      for (const [group, changes] of touched) this.deliverLive(group, changes);
       touched = new Map();
     };
     for (const revision of this.state.takeRevisions()) {
@@ -258,10 +258,10 @@ export class WatchHub {
 
   tick(hasLeader: boolean): void {
     this.leaderlessTicks = hasLeader ? 0 : this.leaderlessTicks + 1;
-    if (this.leaderlessTicks >= this.leaderlessTicksMax) this.sendElsewhere();
+    if (this.leaderlessTicks >= this.leaderlessTicksMax) this.endLeaderlessWatches();
     this.slow.tick();
     for (const watcher of this.retrying) this.advance(watcher);
-    for (const watcher of this.progress.tick()) this.tellProgress(watcher);
+    for (const watcher of this.progress.tick()) this.sendProgress(watcher);
     this.reads.pump();
   }
 
@@ -286,7 +286,7 @@ export class WatchHub {
    * watchers would see an idle cluster. A client that finds no better replica may return, and gets the same timeout
    * again.
    */
-  private sendElsewhere(): void {
+  private endLeaderlessWatches(): void {
     this.leaderlessTicks = 0;
     const { count } = this;
     const ending = {
@@ -304,7 +304,9 @@ export class WatchHub {
   }
 
   /** Ends the watches for which `endingOf` returns a reason. */
-  endWhere(endingOf: (sink: WatchSink, range: Pick<WatchGroup, 'from' | 'to'>) => Ending | null): void {
+  endWhere(
+    endingOf: (sink: WatchSink, range: Pick<WatchGroup, 'from' | 'to'>) => WatchEndReason | null,
+  ): void {
     for (const watcher of this.all()) {
       const ending = endingOf(watcher.client.sink, watcher.group);
       if (ending !== null) this.end(watcher, ending);
@@ -355,8 +357,8 @@ export class WatchHub {
     }
   }
 
-  private tellLive(group: WatchGroup, changes: readonly Change[]): void {
-    const portions = new SharedPortions({ revision: this.live + 1, index: 0 });
+  private deliverLive(group: WatchGroup, changes: readonly Change[]): void {
+    const portions = new SharedEventChunks({ revision: this.live + 1, index: 0 });
     const [first] = changes;
     if (first === undefined) return;
     for (const watcher of group.live) {
@@ -364,12 +366,16 @@ export class WatchHub {
       const wanted = isBefore(first, position)
         ? changes.filter((change) => !isBefore(change, position))
         : changes;
-      this.tellPortions(watcher, wanted, portions.of(wanted, watcher));
+      this.deliverChunks(watcher, wanted, portions.of(wanted, watcher));
     }
   }
 
   /** Sends the messages until the client's buffer is full. Returns false if the watcher was stalled. */
-  private tellPortions(watcher: Watcher, changes: readonly Change[], portions: readonly Portion[]): boolean {
+  private deliverChunks(
+    watcher: Watcher,
+    changes: readonly Change[],
+    portions: readonly EventChunk[],
+  ): boolean {
     const [first] = changes;
     if (first !== undefined) watcher.position = { revision: first.revision, index: first.index };
     for (const portion of portions) {
@@ -409,8 +415,8 @@ export class WatchHub {
       this.missed?.from === position.revision
         ? this.missed.of(group)
         : changesSince(position, this.recent.since(position.revision), group);
-    const portions = new SharedPortions({ revision: this.live + 1, index: 0 }).of(changes, watcher);
-    if (!this.tellPortions(watcher, changes, portions)) return;
+    const portions = new SharedEventChunks({ revision: this.live + 1, index: 0 }).of(changes, watcher);
+    if (!this.deliverChunks(watcher, changes, portions)) return;
     watcher.advanceTo(this.live + 1);
     this.goLive(watcher);
   }
@@ -420,7 +426,7 @@ export class WatchHub {
     this.detach(watcher);
     watcher.mode = 'stalled';
     this.slow.add(watcher);
-    if (wasLive) sayBehind(watcher);
+    if (wasLive) notifyBehind(watcher);
   }
 
   /** Removes the watcher from the collection for its current mode. */
@@ -443,7 +449,7 @@ export class WatchHub {
 
   private onPage(watchers: Iterable<Watcher>, page: HistoryPage): void {
     const end = page.next ?? { revision: page.revision + 1, index: 0 };
-    const portions = new SharedPortions(end);
+    const portions = new SharedEventChunks(end);
     const changes = changesOfPage(page.revisions);
     for (const watcher of watchers) {
       for (const portion of portions.of(changes, watcher)) watcher.tellPortion(portion);
@@ -476,7 +482,7 @@ export class WatchHub {
     if (isCompacted && !this.recent.has(revision)) this.endCompacted(watcher);
   }
 
-  private tellProgress(watcher: Watcher): void {
+  private sendProgress(watcher: Watcher): void {
     if (!watcher.isFresh && !watcher.client.isClogged) {
       const revision = this.resumeOf(watcher) - 1;
       watcher.tell({ type: 'progress', revision, behind: watcher.saidBehind });
@@ -486,12 +492,12 @@ export class WatchHub {
 
   // Refusing and ending watches
 
-  private refusal(sink: WatchSink, request: WatchRequest, fromRevision: Revision): Ending | null {
+  private refusal(sink: WatchSink, request: WatchRequest, fromRevision: Revision): WatchEndReason | null {
     const { from, to } = request;
     if (this.stopped) return { code: 'KVD_UNAVAILABLE', message: 'this replica is stopping' };
     if (to.length > 0 && Buffer.compare(from, to) >= 0)
       return { code: 'KVD_BAD_REQUEST', message: 'the range to watch is empty' };
-    if (!hasRoomFor(this.watchesOf.of(tokenOf(sink)), this.count, this.watchesMax))
+    if (!hasCapacityFor(this.watchesOf.of(tokenOf(sink)), this.count, this.watchesMax))
       return { code: 'KVD_OVERLOADED', message: `this replica has ${this.count} watches already` };
     const compactRevision = this.state.compactRevisionOf(request);
     return fromRevision <= compactRevision ? compacted(fromRevision, compactRevision + 1) : null;
@@ -502,7 +508,7 @@ export class WatchHub {
     this.end(watcher, compacted(watcher.position.revision, restart), restart);
   }
 
-  private end(watcher: Watcher, { code, message }: Ending, atLeast: Revision = 0): void {
+  private end(watcher: Watcher, { code, message }: WatchEndReason, atLeast: Revision = 0): void {
     const resumeRevision = Math.max(atLeast, this.resumeOf(watcher));
     this.remove(watcher);
     watcher.tell({ type: 'ended', code, message, resumeRevision });
@@ -533,7 +539,7 @@ export class WatchHub {
   }
 }
 
-function compacted(revision: Revision, restart: Revision): Ending {
+function compacted(revision: Revision, restart: Revision): WatchEndReason {
   return { code: 'KVD_COMPACTED', message: `revision ${revision} is compacted, restart at ${restart}` };
 }
 
@@ -544,7 +550,7 @@ function isBefore(a: HistoryPosition, b: HistoryPosition): boolean {
 
 const tokenOf = ({ token = NO_TOKEN }: WatchSink): TokenId => token;
 
-function sayBehind(watcher: Watcher): void {
+function notifyBehind(watcher: Watcher): void {
   if (watcher.saidBehind) return;
   watcher.saidBehind = true;
   watcher.tell({ type: 'progress', revision: watcher.position.revision - 1, behind: true });

@@ -18,13 +18,13 @@ export interface Change extends HistoryPosition {
 export type EventsMessage = Extract<WatchMessage, { type: 'events' }>;
 
 /** A message, and the position after it. */
-export interface Portion {
+export interface EventChunk {
   readonly message: EventsMessage;
   readonly next: HistoryPosition;
 }
 
 /** The properties of a watcher that decide what its next message looks like. */
-interface Told {
+interface DeliveryState {
   /** The revision of the last event that was delivered. */
   readonly previous: Revision;
   readonly wantsPrevious: boolean;
@@ -35,19 +35,19 @@ interface Told {
  * @param previous the revision of the last event before them
  * @param end the position after all of them
  */
-export function portionsOf(
+export function chunksOf(
   changes: readonly Change[],
   previous: Revision,
   withPrevious: boolean,
   end: HistoryPosition,
-): Portion[] {
-  const portions: Portion[] = [];
+): EventChunk[] {
+  const chunks: EventChunk[] = [];
   let events: KvEvent[] = [];
   let bytes = 0;
   let before = previous;
   const close = (revision: Revision, next: HistoryPosition): void => {
     const more = next.revision === revision;
-    portions.push({ message: { type: 'events', previous: before, revision, more, events }, next });
+    chunks.push({ message: { type: 'events', previous: before, revision, more, events }, next });
     before = revision;
     events = [];
     bytes = 0;
@@ -63,7 +63,7 @@ export function portionsOf(
     last = change.revision;
   }
   close(last, end);
-  return portions;
+  return chunks;
 }
 
 /**
@@ -101,20 +101,20 @@ function withoutPrevious(event: KvEvent): KvEvent {
 }
 
 /** Builds the messages for the same changes once, for all watchers in the same delivery state. */
-export class SharedPortions {
-  private readonly made = new Map<string, readonly Portion[]>();
+export class SharedEventChunks {
+  private readonly made = new Map<string, readonly EventChunk[]>();
 
   constructor(private readonly end: HistoryPosition) {}
 
   /** All lists of changes end with the same change, so their length identifies them. */
-  of(changes: readonly Change[], { previous, wantsPrevious }: Told): readonly Portion[] {
+  of(changes: readonly Change[], { previous, wantsPrevious }: DeliveryState): readonly EventChunk[] {
     if (changes.length === 0) return [];
     const key = `${changes.length} ${previous} ${wantsPrevious}`;
-    let portions = this.made.get(key);
-    if (portions === undefined) {
-      portions = portionsOf(changes, previous, wantsPrevious, this.end);
-      this.made.set(key, portions);
+    let chunks = this.made.get(key);
+    if (chunks === undefined) {
+      chunks = chunksOf(changes, previous, wantsPrevious, this.end);
+      this.made.set(key, chunks);
     }
-    return portions;
+    return chunks;
   }
 }

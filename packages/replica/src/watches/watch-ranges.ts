@@ -14,7 +14,7 @@ interface OpenRange {
   readonly group: WatchGroup;
 }
 
-type Place =
+type RangeShape =
   | { readonly kind: 'key' | 'prefix'; readonly text: string }
   | { readonly kind: 'range'; readonly from: string; readonly to: string };
 
@@ -31,13 +31,13 @@ export class WatchRanges {
    * a message.
    */
   join(from: Uint8Array, to: Uint8Array): WatchGroup {
-    const fromText = textOf(from);
-    const text = `${fromText.length} ${fromText}${textOf(to)}`;
+    const fromText = keyStringOf(from);
+    const text = `${fromText.length} ${fromText}${keyStringOf(to)}`;
     let group = this.groups.get(text);
     if (group === undefined) {
       group = new WatchGroup(Uint8Array.from(from), Uint8Array.from(to), text);
       this.groups.set(text, group);
-      this.insert(group, placeOf(fromText, textOf(to)));
+      this.insert(group, shapeOf(fromText, keyStringOf(to)));
     }
     group.members += 1;
     return group;
@@ -47,18 +47,18 @@ export class WatchRanges {
     group.members -= 1;
     if (group.members > 0) return;
     this.groups.delete(group.text);
-    const place = placeOf(textOf(group.from), textOf(group.to));
-    if (place.kind === 'range') this.ranges.delete(group.text);
-    else if (place.kind === 'key') this.keys.delete(place.text);
+    const shape = shapeOf(keyStringOf(group.from), keyStringOf(group.to));
+    if (shape.kind === 'range') this.ranges.delete(group.text);
+    else if (shape.kind === 'key') this.keys.delete(shape.text);
     else {
-      this.prefixes.delete(place.text);
-      this.countLength(place.text.length, -1);
+      this.prefixes.delete(shape.text);
+      this.countLength(shape.text.length, -1);
     }
   }
 
   /** Visits every group whose range contains the key. */
   find(key: Uint8Array, visit: (group: WatchGroup) => void): void {
-    const text = textOf(key);
+    const text = keyStringOf(key);
     const exact = this.keys.get(text);
     if (exact !== undefined) visit(exact);
     for (const length of this.prefixLengths.keys()) {
@@ -77,12 +77,12 @@ export class WatchRanges {
     return [...this.groups.values()].filter((group) => begins(group) && ends(group));
   }
 
-  private insert(group: WatchGroup, place: Place): void {
-    if (place.kind === 'range') this.ranges.set(group.text, { from: place.from, to: place.to, group });
-    else if (place.kind === 'key') this.keys.set(place.text, group);
+  private insert(group: WatchGroup, shape: RangeShape): void {
+    if (shape.kind === 'range') this.ranges.set(group.text, { from: shape.from, to: shape.to, group });
+    else if (shape.kind === 'key') this.keys.set(shape.text, group);
     else {
-      this.prefixes.set(place.text, group);
-      this.countLength(place.text.length, 1);
+      this.prefixes.set(shape.text, group);
+      this.countLength(shape.text.length, 1);
     }
   }
 
@@ -93,7 +93,7 @@ export class WatchRanges {
   }
 }
 
-function placeOf(from: string, to: string): Place {
+function shapeOf(from: string, to: string): RangeShape {
   if (to === `${from}\0`) return { kind: 'key', text: from };
   if (to === prefixEnd(from)) return { kind: 'prefix', text: from };
   return { kind: 'range', from, to };
@@ -107,7 +107,7 @@ function prefixEnd(prefix: string): string {
   return prefix.slice(0, length - 1) + String.fromCharCode(prefix.charCodeAt(length - 1) + 1);
 }
 
-function textOf(bytes: Uint8Array): string {
+function keyStringOf(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
 }
 

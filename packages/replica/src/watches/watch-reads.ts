@@ -7,7 +7,7 @@ import { eventBytes, type HistoryPage, KvdError, type Revision, type RevisionEve
 import type { StateMachine } from '../ports.js';
 import type { Watcher } from './watcher.js';
 
-const AT_ONCE_MAX = 4;
+const CONCURRENT_READS_MAX = 4;
 
 export interface WatchReadsHandler {
   /** Called when the watcher's read is about to start. Returns false if the watcher was stalled. */
@@ -30,18 +30,18 @@ export class WatchReads {
 
   add(watcher: Watcher): void {
     watcher.mode = 'waiting';
-    const place = placeOf(watcher);
-    const sharers = this.queue.get(place);
-    if (sharers === undefined) this.queue.set(place, new Set([watcher]));
+    const readKey = readKeyOf(watcher);
+    const sharers = this.queue.get(readKey);
+    if (sharers === undefined) this.queue.set(readKey, new Set([watcher]));
     else sharers.add(watcher);
   }
 
   /** Removes a waiting watcher. Its position must be the one with which it was added. */
   remove(watcher: Watcher): void {
-    const place = placeOf(watcher);
-    const sharers = this.queue.get(place);
+    const readKey = readKeyOf(watcher);
+    const sharers = this.queue.get(readKey);
     sharers?.delete(watcher);
-    if (sharers?.size === 0) this.queue.delete(place);
+    if (sharers?.size === 0) this.queue.delete(readKey);
   }
 
   /** Abandons the reads in flight, because their state was replaced. */
@@ -54,9 +54,9 @@ export class WatchReads {
   pump(): void {
     if (this.isPumping) return;
     this.isPumping = true;
-    for (const [place, sharers] of this.queue) {
-      if (this.underWay >= AT_ONCE_MAX) break;
-      this.queue.delete(place);
+    for (const [readKey, sharers] of this.queue) {
+      if (this.underWay >= CONCURRENT_READS_MAX) break;
+      this.queue.delete(readKey);
       const readers = [...sharers].filter((watcher) => this.handler.mayRead(watcher));
       if (readers.length > 0) this.read(readers);
     }
@@ -86,7 +86,7 @@ export function hasCode(error: Error, code: KvdError['code']): boolean {
   return error instanceof KvdError && error.code === code;
 }
 
-function placeOf({ group, position, wantsPrevious }: Watcher): string {
+function readKeyOf({ group, position, wantsPrevious }: Watcher): string {
   return `${position.revision} ${position.index} ${wantsPrevious} ${group.text}`;
 }
 
@@ -95,7 +95,7 @@ const BYTES_MAX = 8 * 1024 * 1024;
 /** The memory overhead of an event beyond its bytes, and of a revision without events. */
 const OVERHEAD_BYTES = 64;
 
-interface Kept {
+interface CachedRevision {
   readonly revision: RevisionEvents;
   readonly bytes: number;
 }
@@ -107,7 +107,7 @@ interface Kept {
  */
 export class RecentRevisions {
   /** Without gaps, from `first` on. */
-  private readonly kept = new Map<Revision, Kept>();
+  private readonly kept = new Map<Revision, CachedRevision>();
   private first: Revision = 0;
   private bytes = 0;
 

@@ -9,7 +9,7 @@ import type { Rights, StateMachine, Trace } from '../ports.js';
 import type { WatchHub } from './watch-hub.js';
 
 /** The interval between checks for tokens that have expired by the clock. */
-const LOOK_MS = 1_000;
+const EXPIRY_CHECK_MS = 1_000;
 
 export class WatchRights {
   /** The authentication state that the watches were last authorized against. A replaced state has a different one. */
@@ -17,7 +17,7 @@ export class WatchRights {
   private version = 0;
   private wallMs = 0;
   private ticks = 0;
-  private readonly lookTicks: number;
+  private readonly expiryCheckTicks: number;
 
   constructor(
     private readonly state: Pick<StateMachine, 'rights' | 'refusalOf'>,
@@ -25,7 +25,7 @@ export class WatchRights {
     private readonly trace: Trace,
     tickMs: number,
   ) {
-    this.lookTicks = Math.ceil(LOOK_MS / tickMs);
+    this.expiryCheckTicks = Math.ceil(EXPIRY_CHECK_MS / tickMs);
   }
 
   refusalOf(sink: WatchSink, range: Pick<WatchRequest, 'from' | 'to'>): Refusal | null {
@@ -40,16 +40,16 @@ export class WatchRights {
     this.version = rights.version;
     for (const { what, name, role, ...more } of rights.takeNews())
       this.trace.event('info', 'rights-changed', { what, name, ...(role !== '' && { role }), ...more });
-    this.judgeAll();
+    this.reauthorizeAll();
   }
 
   tick(wallMs: number): void {
     this.wallMs = wallMs;
     this.ticks += 1;
-    if (this.ticks % this.lookTicks === 0) this.judgeAll();
+    if (this.ticks % this.expiryCheckTicks === 0) this.reauthorizeAll();
   }
 
-  private judgeAll(): void {
+  private reauthorizeAll(): void {
     if (this.watches.size === 0 || !this.state.rights.enabled) return;
     this.watches.endWhere((sink, range) => this.refusalOf(sink, range));
   }

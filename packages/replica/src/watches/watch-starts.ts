@@ -17,7 +17,7 @@ import type { Pending } from '../requests/pending.js';
 import type { Watcher } from './watcher.js';
 
 /** The result of requesting the cluster's current revision. */
-export type Now =
+export type CurrentRevisionResult =
   | { readonly type: 'revision'; readonly revision: Revision; readonly isRepeated: boolean }
   /**
    * Used when some member's release is too old to be asked: "now" is the revision that this replica knew when the watch
@@ -26,9 +26,9 @@ export type Now =
   | { readonly type: 'not-asked' }
   | { readonly type: 'unknown'; readonly code: ErrorCode; readonly message: string };
 
-export type Unknown = Extract<Now, { readonly type: 'unknown' }>;
+export type CurrentRevisionError = Extract<CurrentRevisionResult, { readonly type: 'unknown' }>;
 
-interface Group {
+interface StartGroup {
   readonly watchers: Watcher[];
   /** This replica's revision when the first of the watchers arrived. */
   readonly openedAt: Revision;
@@ -41,14 +41,14 @@ interface Group {
 }
 
 export class WatchStarts {
-  private readonly groups = new Set<Group>();
-  private gathering: Group | null = null;
+  private readonly groups = new Set<StartGroup>();
+  private gathering: StartGroup | null = null;
 
   constructor(
     private readonly revision: () => Revision,
-    private readonly askNow: (answer: (now: Now) => void) => void,
+    private readonly askNow: (answer: (now: CurrentRevisionResult) => void) => void,
     /** Starts the watches after the revision, or ends them with the error. */
-    private readonly onNow: (watchers: readonly Watcher[], now: Revision | Unknown) => void,
+    private readonly onNow: (watchers: readonly Watcher[], now: Revision | CurrentRevisionError) => void,
   ) {}
 
   add(watcher: Watcher): void {
@@ -57,7 +57,7 @@ export class WatchStarts {
       return;
     }
     const openedAt = this.revision();
-    const group: Group = {
+    const group: StartGroup = {
       watchers: [watcher],
       openedAt,
       later: new Set(),
@@ -92,7 +92,7 @@ export class WatchStarts {
     }
   }
 
-  private onAnswer(group: Group, now: Now): void {
+  private onAnswer(group: StartGroup, now: CurrentRevisionResult): void {
     if (this.gathering === group) this.gathering = null;
     if (now.type === 'unknown') return this.end(group, now);
     if (now.type === 'not-asked') return this.end(group, group.openedAt);
@@ -101,12 +101,12 @@ export class WatchStarts {
     this.finish(group);
   }
 
-  private finish(group: Group): void {
+  private finish(group: StartGroup): void {
     if (group.now !== null && group.later.size === 0)
       this.end(group, Math.min(group.now, group.firstLater - 1));
   }
 
-  private end(group: Group, now: Revision | Unknown): void {
+  private end(group: StartGroup, now: Revision | CurrentRevisionError): void {
     this.groups.delete(group);
     this.onNow(group.watchers, now);
   }

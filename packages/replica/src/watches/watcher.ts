@@ -4,7 +4,7 @@
  */
 import type { HistoryPosition, Revision, WatchMessage, WatchRequest } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';
-import type { Portion } from './watch-messages.js';
+import type { EventChunk } from './watch-messages.js';
 
 /**
  * Backpressure watermarks: a client is clogged if more than this is buffered for it, and drained if at most
@@ -125,7 +125,7 @@ export class Watcher {
     this.client.sink.tell(this.watchId, message);
   }
 
-  tellPortion({ message, next }: Portion): void {
+  tellPortion({ message, next }: EventChunk): void {
     this.tell(message);
     this.previous = message.revision;
     this.position = next;
@@ -231,17 +231,17 @@ export class ProgressSchedule {
   private readonly places: Set<Watcher>[];
   private readonly placeOf = new Map<Watcher, Set<Watcher>>();
   private now = 0;
-  private nextPlace = 0;
+  private nextBucket = 0;
 
   constructor(ticks: number) {
     this.places = Array.from({ length: ticks }, () => new Set<Watcher>());
   }
 
   add(watcher: Watcher): void {
-    const place = this.places[this.nextPlace] as Set<Watcher>;
-    this.nextPlace = (this.nextPlace + 1) % this.places.length;
-    place.add(watcher);
-    this.placeOf.set(watcher, place);
+    const bucket = this.places[this.nextBucket] as Set<Watcher>;
+    this.nextBucket = (this.nextBucket + 1) % this.places.length;
+    bucket.add(watcher);
+    this.placeOf.set(watcher, bucket);
   }
 
   remove(watcher: Watcher): void {

@@ -161,7 +161,7 @@ const forwarded: Codec<Request> = codec(
 /**
  * The value of `slowMs` which means that the log accepts no writes. Older releases interpret it as a very slow disk.
  */
-const FOR_EVER_MS = 2 ** 32 - 1;
+const FOREVER_MS = 2 ** 32 - 1;
 
 const reportFields = packed<Omit<Report, 'type' | 'slowMs'> & { readonly slowMs: number }>('report', 0, {
   durableThrough: Number.MAX_SAFE_INTEGER,
@@ -172,10 +172,10 @@ const reportFields = packed<Omit<Report, 'type' | 'slowMs'> & { readonly slowMs:
   hears: [{ replicaId: REPLICA_ID_MAX, incarnation: ID }],
 });
 const report: Codec<Report> = codec(
-  (out, told) => reportFields.write(out, { ...told, slowMs: told.slowMs ?? FOR_EVER_MS }),
+  (out, value) => reportFields.write(out, { ...value, slowMs: value.slowMs ?? FOREVER_MS }),
   (reader) => {
-    const told = reportFields.read(reader);
-    return { type: 'report', ...told, slowMs: told.slowMs === FOR_EVER_MS ? null : told.slowMs };
+    const value = reportFields.read(reader);
+    return { type: 'report', ...value, slowMs: value.slowMs === FOREVER_MS ? null : value.slowMs };
   },
   reportFields.width,
 );
@@ -200,7 +200,7 @@ const accept: Codec<Accept> = codec(
 );
 
 /** The codec of a heartbeat, or of a response to one. */
-function beat<M extends EagerAnswer | Heartbeat | HeartbeatAnswer>(type: M['type']): Codec<M> {
+function heartbeatCodec<M extends EagerAnswer | Heartbeat | HeartbeatAnswer>(type: M['type']): Codec<M> {
   return codec<M>(
     (out, message) => {
       ballot.write(out, message.ballot);
@@ -312,14 +312,14 @@ const messages = new Union<PeerMessage>(
     accept: [5, accept],
     accepted: [6, { ballot, slots: list('slots', ALPHA_MAX, slot) }],
     nack: [7, { refused: ballot, promised: ballot }],
-    heartbeat: [8, beat('heartbeat')],
-    'heartbeat-answer': [9, beat('heartbeat-answer')],
+    heartbeat: [8, heartbeatCodec('heartbeat')],
+    'heartbeat-answer': [9, heartbeatCodec('heartbeat-answer')],
     fetch: [10, { fromSlot: slot, throughSlot: slot }],
     chosen: [11, { entries: list('chosen entries', PAGE_ENTRIES_MAX, chosenEntry), chosenThrough }],
     cut: [12, { cutThrough: uint('cut through') }],
     'take-over': [13, { ballot }],
     'rolled-back': [14, { heard: uint('marker'), incarnation }],
-    'eager-answer': [24, beat('eager-answer')],
+    'eager-answer': [24, heartbeatCodec('eager-answer')],
     notice: [25, { ballot, chosenThrough }],
     ...OWN_MESSAGES,
   },

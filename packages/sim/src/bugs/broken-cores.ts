@@ -17,33 +17,33 @@ import {
   type Slot,
   type Value,
 } from '@kvd/paxos';
-import type { Parts } from '../parts.js';
+import type { ReplicaOverrides } from '../overrides.js';
 
 /** Makes all replicas follow these rules instead of the correct ones. */
-export function withRules(rules: Partial<Rules>): Parts {
+export function withRules(rules: Partial<Rules>): ReplicaOverrides {
   return { core: (options, log) => new PaxosNode({ ...options, rules }, log) };
 }
 
-export function withCore(BrokenCore: typeof PaxosNode): Parts {
+export function withCore(BrokenCore: typeof PaxosNode): ReplicaOverrides {
   return { core: (options, log) => new BrokenCore(options, log) };
 }
 
-/** `spoil` replaces methods of the configuration history that the core uses. */
+/** `patch` replaces methods of the configuration history that the core uses. */
 export function withHistory(
-  spoil: (history: ConfigurationHistory) => void,
+  patch: (history: ConfigurationHistory) => void,
   rules: Partial<Rules> = {},
-): Parts {
+): ReplicaOverrides {
   return {
     core: (options, log) => {
       const core = new PaxosNode({ ...options, rules }, log);
-      spoil(core.history);
+      patch(core.history);
       return core;
     },
   };
 }
 
 /** Transforms each input before the core receives it. */
-export function hearing(change: (input: Input) => Input): Parts {
+export function withMappedInput(change: (input: Input) => Input): ReplicaOverrides {
   return withCore(
     class extends PaxosNode {
       override step(input: Input): void {
@@ -154,7 +154,7 @@ const NOTHING: Ready = {
 };
 
 /** Confirms an established leader's reads without a read round. */
-export class UnaskingCore extends PaxosNode {
+export class UnconfirmedReadCore extends PaxosNode {
   private unasked: ConfirmedRead[] = [];
 
   override step(input: Input): void {

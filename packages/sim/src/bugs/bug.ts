@@ -5,10 +5,10 @@
  */
 import type { CommandResult, LeaseId, TxnCommand } from '@kvd/protocol';
 import type { KvState } from '@kvd/store';
-import type { Parts } from '../parts.js';
+import type { ReplicaOverrides } from '../overrides.js';
 
 /** A planted bug: its name, a description, the runs that expose it, and the faulty components. */
-export interface Bug extends Parts {
+export interface Bug extends ReplicaOverrides {
   readonly name: string;
   readonly title: string;
   /** The cluster size that exposes the bug. Default: any size. */
@@ -43,7 +43,7 @@ export function inClass<T, Name extends keyof T>(
   find: (state: KvState) => T,
   name: Name,
   wrapper: Wrapper<T, Name>,
-): Parts {
+): ReplicaOverrides {
   let restore: (() => void) | null = null;
   return {
     state: (state) => {
@@ -58,8 +58,8 @@ export function inClass<T, Name extends keyof T>(
 
 type Done = (error: Error | null) => void;
 
-export interface StateInside {
-  readonly model: ModelInside;
+export interface StateInternals {
+  readonly model: ModelInternals;
   readonly store: { writeValues(added: unknown, sweeps: boolean, done: Done): void };
   diskHead: Readonly<Record<'compactRevision' | 'programsCompactRevision' | 'revision', number>>;
   compactMore(): void;
@@ -72,7 +72,7 @@ interface Keys {
   with(changes: readonly (readonly [key: string, record: null])[]): Keys;
 }
 
-export interface ModelInside {
+export interface ModelInternals {
   clusterMs: number;
   readonly level: number;
   readonly revision: number;
@@ -87,7 +87,7 @@ export interface ModelInside {
     store(): void;
     forget(session: object, sequence: number): void;
   };
-  readonly once: Pick<ModelInside, 'sessions'> & {
+  readonly once: Pick<ModelInternals, 'sessions'> & {
     mutateOnce(command: TxnCommand, ...rest: unknown[]): CommandResult;
     outcome(session: number, sequence: number, ...rest: unknown[]): CommandResult;
   };
@@ -104,5 +104,5 @@ export interface ModelInside {
   ): number;
 }
 
-export const insideOf = (state: KvState): StateInside => state as unknown as StateInside;
-export const modelOf = (state: KvState): ModelInside => insideOf(state).model;
+export const insideOf = (state: KvState): StateInternals => state as unknown as StateInternals;
+export const modelOf = (state: KvState): ModelInternals => insideOf(state).model;

@@ -4,9 +4,9 @@ import {
   DiskBlindCore,
   DoubleCountingCore,
   GapLeavingCore,
-  hearing,
+  withMappedInput,
   HidingCore,
-  UnaskingCore,
+  UnconfirmedReadCore,
   withCore,
   withRules,
 } from './broken-cores.js';
@@ -73,7 +73,7 @@ export const CORE_BUGS: readonly Bug[] = [
     name: 'read-without-round',
     title: 'a leader answers reads without asking whether anybody promised more',
     seed: 15,
-    ...withCore(UnaskingCore),
+    ...withCore(UnconfirmedReadCore),
   },
   {
     name: 'read-before-own-slot',
@@ -97,7 +97,7 @@ export const CORE_BUGS: readonly Bug[] = [
     name: 'marker-blind',
     title: 'nobody notices that the marker of a replica is lower than before',
     scenario: 'rolled-back-directory',
-    ...hearing((input) =>
+    ...withMappedInput((input) =>
       'marker' in input && 'from' in input ? { ...input, marker: Number.MAX_SAFE_INTEGER } : input,
     ),
   },
@@ -106,7 +106,7 @@ export const CORE_BUGS: readonly Bug[] = [
     title: 'a promise counts when its first page has arrived',
     scenario: 'two-leaders',
     seed: 9,
-    ...hearing((input) =>
+    ...withMappedInput((input) =>
       input.type === 'message' && input.message.type === 'promise'
         ? { ...input, message: { ...input.message, throughSlot: null } }
         : input,

@@ -4,21 +4,29 @@
 import { leaseNumber } from '@kvd/protocol';
 import type { KvState } from '@kvd/store';
 import { afterInstall } from '../machine/observed-storage.js';
-import type { Parts } from '../parts.js';
-import { type Bug, inClass, insideOf, type ModelInside, modelOf, type StateInside, wrap } from './bug.js';
+import type { ReplicaOverrides } from '../overrides.js';
+import {
+  type Bug,
+  inClass,
+  insideOf,
+  type ModelInternals,
+  modelOf,
+  type StateInternals,
+  wrap,
+} from './bug.js';
 
 /** The scenario that exposes most of these bugs. */
 const scenario = 'data-model';
-const onceOf = (state: KvState): ModelInside['once'] => modelOf(state).once;
+const onceOf = (state: KvState): ModelInternals['once'] => modelOf(state).once;
 const EPOCH_MS = 1_700_000_000_000;
 
-function forget({ sessions }: ModelInside['once'], id: number, sequence: number): void {
+function forget({ sessions }: ModelInternals['once'], id: number, sequence: number): void {
   const session = sessions.sessions.get(id);
   if (session !== undefined) sessions.forget(session, sequence);
 }
 
 /** Compacts the on-disk history up to the revision that `through` returns. */
-function compactingThrough(through: (state: StateInside) => number): Parts {
+function compactingThrough(through: (state: StateInternals) => number): ReplicaOverrides {
   return inClass(insideOf, 'compactMore', (compactMore, state) => () => {
     state.diskHead = { ...state.diskHead, compactRevision: through(state) };
     compactMore();

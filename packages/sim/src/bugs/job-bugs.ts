@@ -24,7 +24,7 @@ interface Queue {
 
 type Step = (draft: Draft, queue: Queue, ...rest: unknown[]) => void;
 
-interface Dealer {
+interface DispatcherInternals {
   readonly deal: Step;
   readonly takeBack: Step;
   readonly wait: Step;
@@ -33,7 +33,7 @@ interface Dealer {
   settle(changes: readonly { readonly key: string }[], moment: unknown, settlement: object): unknown;
 }
 
-const dealerOf = (state: KvState): Dealer => modelOf(state).dealer as Dealer;
+const dispatcherOf = (state: KvState): DispatcherInternals => modelOf(state).dealer as DispatcherInternals;
 const scenario = 'data-model';
 
 export const JOB_BUGS: readonly Bug[] = [
@@ -42,7 +42,7 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'the job of a busy worker is given to an idle one, too',
     scenario,
     seed: 5,
-    ...inClass(dealerOf, 'takeBack', (takeBack, dealer) => (draft, queue, ...rest) => {
+    ...inClass(dispatcherOf, 'takeBack', (takeBack, dealer) => (draft, queue, ...rest) => {
       takeBack(draft, queue, ...rest);
       const [id] = [...queue.workers.values()].flatMap(({ jobs }) => [...jobs.keys()]);
       if (id === undefined || queue.workers.leastLoaded === undefined) return;
@@ -56,14 +56,14 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'the jobs of a worker that is gone stay with it',
     scenario,
     seed: 9,
-    ...inClass(dealerOf, 'takeBack', () => () => undefined),
+    ...inClass(dispatcherOf, 'takeBack', () => () => undefined),
   },
   {
     name: 'priority-turned-round',
     title: 'the last job that waits goes first',
     scenario,
     seed: 5,
-    ...inClass(dealerOf, 'deal', (deal) => (draft, queue, ...rest) => {
+    ...inClass(dispatcherOf, 'deal', (deal) => (draft, queue, ...rest) => {
       const { waiting } = queue.lists;
       Object.defineProperty(waiting, 'first', {
         get: () => [...waiting.from('')].at(-1),
@@ -78,7 +78,7 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'the limit of a queue counts each revision by itself',
     scenario,
     seed: 39,
-    ...inClass(dealerOf, 'deal', (deal) => (draft, queue, ...rest) => {
+    ...inClass(dispatcherOf, 'deal', (deal) => (draft, queue, ...rest) => {
       queue.begun = [];
       deal(draft, queue, ...rest);
     }),
@@ -88,7 +88,7 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'a schedule moves on without adding its job',
     scenario,
     seed: 15,
-    ...inClass(dealerOf, 'settle', (settle) => (changes, ...rest) => {
+    ...inClass(dispatcherOf, 'settle', (settle) => (changes, ...rest) => {
       const isRun = changes[0]?.key.includes('/schedule/') === true;
       return settle(isRun ? changes.slice(0, 1) : changes, ...rest);
     }),
@@ -98,14 +98,18 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'a job that its worker never started loses an attempt when the worker is gone',
     scenario,
     seed: 1,
-    ...inClass(dealerOf, 'requeue', (requeue) => (draft, queue, id) => requeue(draft, queue, id, true)),
+    ...inClass(dispatcherOf, 'requeue', (requeue) => (draft, queue, id) => requeue(draft, queue, id, true)),
   },
   {
     name: 'neighbour-blamed',
     title: 'every job of a worker that is gone is treated as if it had run alone',
     scenario,
     seed: 1,
-    ...inClass(dealerOf, 'recordCrash', (record) => (draft, queue, id) => record(draft, queue, id, false)),
+    ...inClass(
+      dispatcherOf,
+      'recordCrash',
+      (record) => (draft, queue, id) => record(draft, queue, id, false),
+    ),
   },
   {
     name: 'job-inherits-keys',
@@ -113,7 +117,7 @@ export const JOB_BUGS: readonly Bug[] = [
     scenario,
     seed: 1,
     ...inClass(
-      dealerOf,
+      dispatcherOf,
       'settle',
       (settle) => (changes, moment, settlement) =>
         settle(changes, moment, { ...settlement, replaced: undefined }),

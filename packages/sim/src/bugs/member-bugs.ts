@@ -15,7 +15,7 @@ function configurationBefore(history: ConfigurationHistory, slot: Slot): Configu
 }
 
 /** Adds the removed members back to the configuration, without changing the quorum size. */
-function withThoseWhoLeft(history: ConfigurationHistory, slot: Slot): Configuration | null {
+function withRemovedMembers(history: ConfigurationHistory, slot: Slot): Configuration | null {
   const now = history.at(slot);
   const before = configurationBefore(history, slot);
   if (now === null || before === null || before === now) return now;
@@ -26,14 +26,14 @@ function withThoseWhoLeft(history: ConfigurationHistory, slot: Slot): Configurat
 }
 
 /** Lets former members vote, and sends them the proposals. */
-function keepThoseWhoLeft(history: ConfigurationHistory): void {
+function keepRemovedMembers(history: ConfigurationHistory): void {
   wrap(
     history,
     'isVoterFrom',
     (isVoterFrom) => (slot, identity) => isVoterFrom(slot, identity) || history.names(identity),
   );
   wrap(history, 'replicasFrom', (replicasFrom) => (slot) => {
-    const left = withThoseWhoLeft(history, slot)?.members.map(({ replicaId }) => replicaId) ?? [];
+    const left = withRemovedMembers(history, slot)?.members.map(({ replicaId }) => replicaId) ?? [];
     return [...new Set([...replicasFrom(slot), ...left])];
   });
 }
@@ -95,7 +95,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a replica that was removed votes until it stops, and its votes count',
     replicas: 3,
     scenario: 'members-come-and-go',
-    ...withHistory(keepThoseWhoLeft, { countedBy: withThoseWhoLeft }),
+    ...withHistory(keepRemovedMembers, { countedBy: withRemovedMembers }),
   },
   {
     name: 'witness-cuts-too-far',

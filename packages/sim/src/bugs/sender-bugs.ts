@@ -1,8 +1,8 @@
 /** Planted bugs in `Sender`, the core of `@kvd/client`. */
-import { type Line, Sender, Session } from '@kvd/protocol';
+import { type SenderLink, Sender, Session } from '@kvd/protocol';
 import { type Bug, inClass } from './bug.js';
 
-const anySender = (): Sender<Line> => Object.create(Sender.prototype);
+const anySender = (): Sender<SenderLink> => Object.create(Sender.prototype);
 const anySession = (): Session => new Session(0, 0);
 
 export const SENDER_BUGS: readonly Bug[] = [

@@ -1,21 +1,21 @@
 /** Planted bugs in the write-ahead log (WAL): one for each of its rules (ARCHITECTURE, "The write-ahead file"). */
 import type { LogStore } from '@kvd/replica';
-import { type AheadFile, WRITE_AHEAD_LEVEL, WriteAhead, writesIn } from '@kvd/store';
+import { type WalFile, WRITE_AHEAD_LEVEL, WriteAheadLog, writesIn } from '@kvd/store';
 import { type Bug, inClass, wrap } from './bug.js';
 
-interface AheadInside extends Pick<WriteAhead, keyof WriteAhead> {
+interface WalInternals extends Pick<WriteAheadLog, keyof WriteAheadLog> {
   position: number | null;
-  readonly file: AheadFile;
+  readonly file: WalFile;
   unwritten(): unknown;
 }
 
-interface LogInside {
-  readonly ahead: AheadInside;
+interface LogInternals {
+  readonly ahead: WalInternals;
   readonly parts: { noteLevel(level: number): number };
 }
 
-const insideOf = (log: LogStore): LogInside => log as unknown as LogInside;
-const anyAhead = (): AheadInside => Object.create(WriteAhead.prototype);
+const insideOf = (log: LogStore): LogInternals => log as unknown as LogInternals;
+const anyWal = (): WalInternals => Object.create(WriteAheadLog.prototype);
 
 /** Makes a log write as it would at this cluster version, regardless of its identity file. */
 export function writeAsAtLevel(log: LogStore, level: number): void {
@@ -30,7 +30,7 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     name: 'room-reused-early',
     title: 'the file is written over before the database has its writes',
     scenario: 'power-cut',
-    ...inClass(anyAhead, 'write', (write, ahead) => {
+    ...inClass(anyWal, 'write', (write, ahead) => {
       if (ahead.position === ahead.file.bytes) ahead.position = 0;
       return write;
     }),
@@ -52,7 +52,7 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     name: 'file-left-out',
     title: 'the verification reads the database alone',
     scenario: 'power-cut',
-    ...inClass(anyAhead, 'unwritten', () => () => []),
+    ...inClass(anyWal, 'unwritten', () => () => []),
   },
   {
     name: 'file-before-level',
@@ -65,7 +65,7 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     title: 'a start takes the writes of earlier rounds for new ones',
     scenario: 'torn-tail',
     ...inClass(
-      anyAhead,
+      anyWal,
       'unwritten',
       (_unwritten, { file }) =>
         () =>
@@ -77,7 +77,7 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     title: 'what the database has no room for goes to the file',
     scenario: 'disk-full',
     ...inClass(
-      anyAhead,
+      anyWal,
       'endRound',
       (endRound, ahead) => (number, ops, level, done) =>
         endRound(number, ops, level, (error) =>

@@ -25,7 +25,7 @@ export interface SeedResult {
   readonly violation: Pick<Violation, 'kind' | 'rule' | 'message'> | null;
 }
 
-interface Share {
+interface SeedShard {
   readonly range: SeedRange;
   readonly offset: number;
   readonly step: number;
@@ -37,7 +37,7 @@ export async function runSeeds(
   jobs: number,
   onResult: (result: SeedResult) => boolean,
 ): Promise<void> {
-  if (jobs === 1) return runShare({ range, offset: 0, step: 1 }, onResult);
+  if (jobs === 1) return runShard({ range, offset: 0, step: 1 }, onResult);
   const workers = times(
     jobs,
     (offset) => new Worker(new URL(import.meta.url), { workerData: { range, offset, step: jobs } }),
@@ -48,20 +48,20 @@ export async function runSeeds(
   await Promise.all(workers.map((worker) => once(worker.on('message', onMessage), 'exit')));
 }
 
-async function runShare(
-  { range, offset, step }: Share,
+async function runShard(
+  { range, offset, step }: SeedShard,
   onResult: (result: SeedResult) => boolean,
 ): Promise<void> {
   for (let i = offset; i < range.count; i += step) {
     const seed = range.from + i;
     const { plan, atMs, violation } = await simulate(planOf(seed, range.replicas, range.scenario));
-    const told = violation && { kind: violation.kind, rule: violation.rule, message: violation.message };
-    if (!onResult({ seed, replicas: plan.replicas, atMs, violation: told })) return;
+    const summary = violation && { kind: violation.kind, rule: violation.rule, message: violation.message };
+    if (!onResult({ seed, replicas: plan.replicas, atMs, violation: summary })) return;
   }
 }
 
 if (parentPort !== null) {
-  await runShare(workerData as Share, (result) => {
+  await runShard(workerData as SeedShard, (result) => {
     parentPort?.postMessage(result);
     return true;
   });

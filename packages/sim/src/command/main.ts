@@ -19,7 +19,7 @@ const SHRINK_RUNS_MAX = 400;
 type Run = typeof simulate;
 
 /** When running many seeds, only this many failures are shrunk and printed in full. */
-const TOLD_MAX = 5;
+const REPORTED_FAILURES_MAX = 5;
 
 /** Runs the command line and returns the exit status. `run` runs a plan; tests pass one that plants a bug. */
 export async function main(args: readonly string[], run: Run = simulate): Promise<number> {
@@ -54,7 +54,7 @@ async function runOne(options: SimOptions, run: Run): Promise<number> {
   if (outcome.violation === null) return EXIT.ok;
   const wantsAll = selection.faults === null && selection.operations === null;
   if (options.shrink && wantsAll) {
-    const smaller = await tellShrunk(options, whole, outcome, run);
+    const smaller = await shrinkAndReport(options, whole, outcome, run);
     // Record the shrunk run instead: it is shorter and violates the same rule.
     if (records) await writeRecording(traceFile, await run(select(whole, smaller), { records }));
   }
@@ -77,10 +77,10 @@ async function runMany(options: SimOptions): Promise<number> {
   });
   progress.end();
   failed.sort((a, b) => a.seed - b.seed);
-  for (const { seed } of failed.slice(0, options.shrink ? TOLD_MAX : 0)) {
+  for (const { seed } of failed.slice(0, options.shrink ? REPORTED_FAILURES_MAX : 0)) {
     const plan = planOf(seed, replicas, scenario);
     print('');
-    await tellShrunk(options, plan, await simulate(plan), simulate);
+    await shrinkAndReport(options, plan, await simulate(plan), simulate);
   }
   const unsafe = failed.filter(({ violation }) => violation?.kind === 'safety').length;
   print(`${count} seeds from ${from}: ${unsafe} unsafe, ${failed.length - unsafe} did not come round`);
@@ -97,7 +97,12 @@ async function writeRecording(file: string, { recording = [] }: Outcome): Promis
  * Prints a smaller run that fails in the same way, and the command that replays it. Returns the selected faults and
  * operations.
  */
-async function tellShrunk(options: SimOptions, plan: Plan, outcome: Outcome, run: Run): Promise<Selection> {
+async function shrinkAndReport(
+  options: SimOptions,
+  plan: Plan,
+  outcome: Outcome,
+  run: Run,
+): Promise<Selection> {
   process.stderr.write(`shrinking seed ${plan.seed} …\n`);
   const { selection, runs, outcome: small } = await shrink(plan, outcome, run, SHRINK_RUNS_MAX);
   const { faults, operations } = selection;

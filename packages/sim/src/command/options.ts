@@ -76,11 +76,11 @@ export function parseOptions(args: readonly string[]): SimOptions {
   if (seeds !== undefined && (trace || (faults ?? operations ?? traceFile) !== null))
     throw new UsageError('--trace, --trace-file, --faults and --operations work with --seed only');
   return {
-    seed: whole('--seed', seed, 0, SEED_MAX) ?? whole('--from', values.from, 0, SEED_MAX) ?? 1,
-    seeds: whole('--seeds', seeds, 1, SEED_MAX) ?? 1,
-    replicas: whole('--replicas', values.replicas, 1, REPLICAS_MAX),
+    seed: parseInteger('--seed', seed, 0, SEED_MAX) ?? parseInteger('--from', values.from, 0, SEED_MAX) ?? 1,
+    seeds: parseInteger('--seeds', seeds, 1, SEED_MAX) ?? 1,
+    replicas: parseInteger('--replicas', values.replicas, 1, REPLICAS_MAX),
     scenario,
-    jobs: whole('--jobs', values.jobs, 1, JOBS_MAX) ?? 1,
+    jobs: parseInteger('--jobs', values.jobs, 1, JOBS_MAX) ?? 1,
     trace,
     traceFile,
     shrink: !values['no-shrink'],
@@ -118,7 +118,7 @@ function parse(args: readonly string[]) {
   }
 }
 
-function whole(name: string, text: string | undefined, low: number, high: number): number | null {
+function parseInteger(name: string, text: string | undefined, low: number, high: number): number | null {
   if (text === undefined) return null;
   const number = Number(text);
   if (!/^\d+$/.test(text) || number < low || number > high)

@@ -5,7 +5,7 @@
 import { type Plan, select } from '../plan/plan.js';
 import type { Outcome } from '../run/outcome.js';
 
-export interface Shrunk {
+export interface ShrinkResult {
   /** The indices of the faults and operations that suffice to reproduce the failure. */
   readonly selection: Readonly<Record<'faults' | 'operations', readonly number[]>>;
   readonly outcome: Outcome;
@@ -19,7 +19,7 @@ export async function shrink(
   failed: Outcome,
   run: (plan: Plan) => Promise<Outcome>,
   runsMax: number,
-): Promise<Shrunk> {
+): Promise<ShrinkResult> {
   let selection = { faults: [...plan.faults.keys()], operations: [...plan.operations.keys()] };
   let outcome = failed;
   let runs = 0;

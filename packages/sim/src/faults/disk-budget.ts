@@ -81,7 +81,7 @@ export class DiskBudget {
     );
     return [...proposed, ...operator.prospects(latest.configuration)].flatMap((configuration) => [
       configuration,
-      ...withWishes(configuration),
+      ...withPendingPromotions(configuration),
     ]);
   }
 
@@ -111,7 +111,7 @@ function configurationsInFlight({ replica }: Host): Configuration[] {
 }
 
 /** The configurations that result from promoting each learner that has a pending promotion. */
-function withWishes(configuration: Configuration): Configuration[] {
+function withPendingPromotions(configuration: Configuration): Configuration[] {
   return configuration.members
     .filter(({ promoteTo }) => promoteTo !== undefined)
     .map((learner) => ({

@@ -4,7 +4,7 @@
  * tolerates (`DiskBudget`).
  */
 import type { Host } from '../machine/host.js';
-import type { Station } from '../network/station.js';
+import type { NetworkNode } from '../network/network-node.js';
 import type { Fault } from '../plan/plan.js';
 import { type Cluster, findTarget } from '../run/cluster.js';
 import { MARK } from '../run/journal.js';
@@ -20,7 +20,7 @@ interface FaultyWorld extends Cluster {
 export class FaultInjector {
   /** Pending repairs. They run at the start of the calm phase at the latest. */
   private readonly undo = new Set<() => void>();
-  private readonly swapped = new Set<Station>();
+  private readonly swapped = new Set<NetworkNode>();
 
   constructor(private readonly world: FaultyWorld) {}
 
@@ -30,18 +30,18 @@ export class FaultInjector {
       clock.at(fault.atMs, () => {
         journal.mark(MARK.fault, 0, i);
         journal.say('fault', () => JSON.stringify(fault));
-        this.strike(fault);
+        this.inject(fault);
       });
     }
     clock.at(plan.calmMs, () => this.calm());
   }
 
   /** True when this machine must refuse to start, because it holds the directory of another replica. */
-  expectsRefusal(machine: Station): boolean {
+  expectsRefusal(machine: NetworkNode): boolean {
     return this.swapped.has(machine);
   }
 
-  private strike(fault: Fault): void {
+  private inject(fault: Fault): void {
     const { world } = this;
     const host = findTarget(world, 'replica' in fault ? fault.replica : 'leader');
     const { disk, replica } = host;

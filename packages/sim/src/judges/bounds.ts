@@ -5,7 +5,7 @@ import { safety } from './violation.js';
 const PENDING_MAX = 100_000;
 const APPLY_QUEUE_MAX = 1024;
 
-export function judgeBounds(replica: Replica, id: number): void {
+export function checkBounds(replica: Replica, id: number): void {
   const { alpha } = replica.options;
   const { acceptor, learner } = replica.node['context'];
   const check = (what: string, size: number, bound: number): void => {

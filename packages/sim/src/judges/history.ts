@@ -9,7 +9,7 @@
  * - An operation that began after another one ended does not have a lower revision. A mutation has a higher one, unique
  *   to it.
  * - A put that definitely failed is never observed.
- * - A read at a revision returns what the reference model has at that revision (answers.ts).
+ * - A read at a revision returns what the reference model has at that revision (responses.ts).
  */
 import { checkHistory, type Completion, type FinalRead, HistoryRecorder } from '@kvd/checker';
 import { type Entry, hasChanged, type Response } from '@kvd/protocol';
@@ -32,7 +32,7 @@ const KINDS = {
   txn: ['get', 'txn'],
 } as const;
 
-export interface Asked {
+export interface InvokedOperation {
   readonly kind: keyof typeof KINDS;
   readonly keys: readonly string[];
   /** The value of a put. No two puts write the same value. */
@@ -46,7 +46,7 @@ export class History {
   private readonly recorder: HistoryRecorder;
   /** The completed operation with the highest revision. */
   private latest = { revision: 0, name: '' };
-  private readonly takers = new Map<number, string>();
+  private readonly operationByRevision = new Map<number, string>();
 
   constructor(private readonly nowMs: () => number) {
     this.recorder = new HistoryRecorder({ now: nowMs });
@@ -59,7 +59,7 @@ export class History {
   begin(
     index: number,
     client: number,
-    { kind, keys, value = '' }: Asked,
+    { kind, keys, value = '' }: InvokedOperation,
   ): (outcome: Outcome, response: Response | null) => number {
     const { recorder, latest } = this;
     const [op, expected] = KINDS[kind];
@@ -95,15 +95,18 @@ export class History {
       const what = `${keys.join(' ')}${value && ` = ${value}`}`;
       const name = `[#${index} client ${client} ${kind} ${what}, revision ${revision}, ${calledMs.toFixed(1)}-${this.nowMs().toFixed(1)} ms]`;
       // A deletion that removes nothing creates no revision, and neither does a transaction that changes nothing.
-      const took =
+      const createdRevision =
         answer.type === 'put' ||
         (answer.type === 'deleted' && answer.deleted > 0) ||
         (answer.type === 'txn' && answer.results.some(hasChanged));
-      if (revision < latest.revision + Number(took))
+      if (revision < latest.revision + Number(createdRevision))
         throw safety('linearizability', `${name} comes before ${latest.name}, which ended before it began`);
-      if (took && this.takers.has(revision))
-        throw safety('linearizability', `${name} has the same revision as ${this.takers.get(revision)}`);
-      if (took) this.takers.set(revision, name);
+      if (createdRevision && this.operationByRevision.has(revision))
+        throw safety(
+          'linearizability',
+          `${name} has the same revision as ${this.operationByRevision.get(revision)}`,
+        );
+      if (createdRevision) this.operationByRevision.set(revision, name);
       if (revision > this.latest.revision) this.latest = { revision, name };
       return revision;
     };

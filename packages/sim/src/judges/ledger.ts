@@ -9,7 +9,7 @@ import { crc32 } from 'node:zlib';
 import type { Reference } from '../reference/reference.js';
 import { safety } from './violation.js';
 import { ACCOUNTS, counterAt, FUNDS } from '../workload/keys.js';
-import { judgeRead, type Read, showResult } from './answers.js';
+import { checkRead, type Read, showResult } from './responses.js';
 
 /** Reports whether applying the log produced this result for a command. */
 export interface LogResults {
@@ -21,13 +21,13 @@ interface Tally {
   unknown: number;
 }
 
-interface LeaseTold {
+interface AcknowledgedLease {
   readonly ttlMs: number;
   /** The send time of the last acknowledged keep-alive. */
   sentMs: number;
 }
 
-interface Fate {
+interface ReportedOutcome {
   readonly name: string;
   status: 'applied' | 'never';
 }
@@ -45,12 +45,12 @@ export interface LeaseClock {
 export class Ledger {
   /** The highest revision that any client has seen. */
   floor = 0;
-  private readonly leases = new Map<number, LeaseTold>();
+  private readonly leases = new Map<number, AcknowledgedLease>();
   private readonly counters = new Map<string, Tally>();
   private readonly acquired: { readonly lock: string; readonly token: number }[] = [];
   private readonly guarded: { readonly lock: string; readonly token: number; readonly revision: number }[] =
     [];
-  private readonly fates = new Map<number, Fate>();
+  private readonly reportedOutcomes = new Map<number, ReportedOutcome>();
 
   constructor(
     readonly reference: Reference,
@@ -67,26 +67,26 @@ export class Ledger {
     if (response.type === 'error') return;
     if (response.type !== 'result' || !this.log.gave(command, response.result))
       throw safety('answers', `a mutation was answered ${describe(response)}, which the log never gave it`);
-    const fate = this.fates.get(crc32(command));
+    const fate = this.reportedOutcomes.get(crc32(command));
     const wasDone = response.result.type !== 'error';
     if (fate?.status === 'never' && wasDone)
       throw safety('outcome', `${fate.name} was said never to be applied, but was: ${describe(response)}`);
   }
 
   judgeRead(request: Read, response: Response, floor: number): void {
-    judgeRead(this.reference, request, response, floor);
+    checkRead(this.reference, request, response, floor);
     if ('revision' in response) this.saw(response.revision);
   }
 
   // Outcomes of operations
 
   /** Records the outcome that a client received for this command. */
-  fateOf(command: Command, name: string, status: Fate['status']): void {
+  fateOf(command: Command, name: string, status: ReportedOutcome['status']): void {
     const key = crc32(encodeCommand(command));
-    const before = this.fates.get(key);
+    const before = this.reportedOutcomes.get(key);
     if (before !== undefined && before.status !== status)
       throw safety('outcome', `${name} was ${before.status}, and now ${status}`);
-    this.fates.set(key, { name, status });
+    this.reportedOutcomes.set(key, { name, status });
   }
 
   // Leases
@@ -96,8 +96,9 @@ export class Ledger {
   }
 
   keptAlive(lease: number, sentMs: number): void {
-    const told = this.leases.get(lease);
-    if (told !== undefined) told.sentMs = Math.max(told.sentMs, sentMs);
+    const acknowledgedLease = this.leases.get(lease);
+    if (acknowledgedLease !== undefined)
+      acknowledgedLease.sentMs = Math.max(acknowledgedLease.sentMs, sentMs);
   }
 
   /**
@@ -105,15 +106,15 @@ export class Ledger {
    * tick for each new leader.
    */
   onExpired(lease: number): void {
-    const told = this.leases.get(lease);
-    if (told === undefined) return;
+    const acknowledgedLease = this.leases.get(lease);
+    if (acknowledgedLease === undefined) return;
     const { time } = this;
-    const passedMs = time.nowMs() - told.sentMs;
-    const slackMs = time.tickMs * (2 + time.leadersSince(told.sentMs));
-    if (passedMs * time.fastest + slackMs < told.ttlMs)
+    const passedMs = time.nowMs() - acknowledgedLease.sentMs;
+    const slackMs = time.tickMs * (2 + time.leadersSince(acknowledgedLease.sentMs));
+    if (passedMs * time.fastest + slackMs < acknowledgedLease.ttlMs)
       throw safety(
         'lease',
-        `lease ${lease} of ${told.ttlMs} ms ended ${passedMs.toFixed(1)} ms after the last sign of life was sent`,
+        `lease ${lease} of ${acknowledgedLease.ttlMs} ms ended ${passedMs.toFixed(1)} ms after the last sign of life was sent`,
       );
   }
 
@@ -167,10 +168,10 @@ export class Ledger {
           `a write with token ${token} of ${lock} got revision ${revision}, after ${later.token} had taken it`,
         );
     }
-    for (const index of [0, 1]) this.judgeCounter(counterAt(index));
+    for (const index of [0, 1]) this.checkCounter(counterAt(index));
   }
 
-  private judgeCounter(counter: string): void {
+  private checkCounter(counter: string): void {
     const { ok: acknowledged, unknown } = this.tallyOf(counter);
     const count = Number(this.reference.versions.get(counter)?.value ?? 0);
     if (count >= acknowledged && count <= acknowledged + unknown) return;

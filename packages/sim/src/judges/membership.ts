@@ -25,7 +25,7 @@ import {
 import type { DirectoryRecord, DirectoryRecords } from './directory-record.js';
 
 /** What this checker reads from the protocol checker (votes.ts): the disks, the votes, and the chosen values. */
-export interface KnownVotes {
+export interface VotesView {
   readonly chain: ConfigurationChain;
   readonly directories: DirectoryRecords;
   /** Hashes of the chosen values. */
@@ -38,7 +38,7 @@ export class MembershipRules {
   private readonly done = new Set<Slot>();
 
   constructor(
-    private readonly votes: KnownVotes,
+    private readonly votes: VotesView,
     /** Replicas whose directories keep no state. */
     private readonly witnesses: readonly ReplicaId[],
   ) {}
@@ -77,7 +77,7 @@ export class MembershipRules {
     const known = new Set(votingMembers(before.configuration).map(({ incarnation }) => incarnation));
     for (const member of votingMembers(now.configuration))
       if (!known.has(member.incarnation)) this.mustHaveCaughtUp(member, now);
-    if (hasWitness(now.configuration)) this.mustHoldWhatWitnessesCut(before, now);
+    if (hasWitness(now.configuration)) this.mustHoldTruncatedSlots(before, now);
   }
 
   /**
@@ -194,7 +194,7 @@ export class MembershipRules {
    * already limited truncation. If such a member has since lost its state, that is a lost disk, which the disk budget
    * accounts for.
    */
-  private mustHoldWhatWitnessesCut(before: ConfigurationAt, { slot, configuration }: ConfigurationAt): void {
+  private mustHoldTruncatedSlots(before: ConfigurationAt, { slot, configuration }: ConfigurationAt): void {
     const { directories } = this.votes;
     const bounded = hasWitness(before.configuration) ? dataVoters(before.configuration) : [];
     const newcomers = dataVoters(configuration).filter(

@@ -7,7 +7,7 @@ import { decodePeerFrame } from '@kvd/replica';
 import { safety } from './violation.js';
 
 /** A machine, and the process that runs on it. */
-export interface Listener {
+export interface ReceivingProcess {
   readonly number: number;
   readonly life: number;
 }
@@ -19,28 +19,28 @@ interface RolledBack {
   readonly heard: MarkerNumber;
 }
 
-export class Rollbacks {
+export class RollbackChecker {
   /** The highest marker of each incarnation that has reached each process. */
   private readonly heard = new Map<string, MarkerNumber>();
-  private readonly putBack = new Set<Incarnation>();
+  private readonly restored = new Set<Incarnation>();
   private readonly noticeable: RolledBack[] = [];
 
   /** If `wanted` is false, nothing is recorded, because the run restores no directory. */
   constructor(private readonly wanted: boolean) {}
 
-  onFrame(listener: Listener, sender: Identity, bytes: Uint8Array): void {
+  onFrame(listener: ReceivingProcess, sender: Identity, bytes: Uint8Array): void {
     if (!this.wanted) return;
     const name = nameOf(listener, sender);
     decodePeerFrame(bytes, ({ marker }) => this.heard.set(name, Math.max(marker, this.heard.get(name) ?? 0)));
   }
 
   onPutBack({ incarnation }: Identity): void {
-    this.putBack.add(incarnation);
+    this.restored.add(incarnation);
   }
 
   /** Called when a process has started. `running` lists all running processes. */
-  onOpened(identity: Identity, marker: MarkerNumber, running: readonly Listener[]): void {
-    if (!this.putBack.delete(identity.incarnation)) return;
+  onOpened(identity: Identity, marker: MarkerNumber, running: readonly ReceivingProcess[]): void {
+    if (!this.restored.delete(identity.incarnation)) return;
     const heard = Math.max(0, ...running.map((listener) => this.heard.get(nameOf(listener, identity)) ?? 0));
     if (heard > marker) this.noticeable.push({ identity, marker, heard });
   }
@@ -65,6 +65,6 @@ export class Rollbacks {
   }
 }
 
-function nameOf({ number, life }: Listener, { incarnation }: Identity): string {
+function nameOf({ number, life }: ReceivingProcess, { incarnation }: Identity): string {
   return `${number} ${life} ${incarnation}`;
 }

@@ -1,19 +1,19 @@
 /** Passes the frames that a process sends to the protocol checker, which compares them with the process's disk. */
 import type { Identity } from '@kvd/paxos';
 import { decodePeerFrame } from '@kvd/replica';
-import type { Votes } from './votes.js';
+import type { ProtocolChecker } from './votes.js';
 
 /** The wire type numbers of the messages that make a claim about a disk, or that only a voter may send (peer-codec). */
-const ASSERTING: ReadonlySet<number> = new Set([1, 3, 4, 6]);
+const CHECKED_MESSAGE_TYPES: ReadonlySet<number> = new Set([1, 3, 4, 6]);
 
 /** Passes each message of a frame to `votes`, inside `guard`. `life` is the number of the sending process. */
-export function judgeSentFrame(
-  votes: Votes,
+export function checkSentFrame(
+  votes: ProtocolChecker,
   { identity, life }: { readonly identity: Identity; readonly life: number },
   bytes: Uint8Array,
   guard: (judge: () => void) => void,
 ): void {
-  if (!ASSERTING.has(bytes[1] ?? 0)) return;
+  if (!CHECKED_MESSAGE_TYPES.has(bytes[1] ?? 0)) return;
   decodePeerFrame(bytes, ({ message }) => {
     guard(() => votes.onSent(identity, life, message));
   });

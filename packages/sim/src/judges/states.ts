@@ -13,8 +13,8 @@ import {
   OWN_TOKEN,
   peekCommand,
   type Revision,
-  splitAsked,
-  type Used,
+  splitToken,
+  type TokenStorageUsage,
 } from '@kvd/protocol';
 import {
   type Batch,
@@ -26,11 +26,11 @@ import {
 } from '@kvd/replica';
 import type { Reference } from '../reference/reference.js';
 import { crc32 } from 'node:zlib';
-import { bytesOf, EVERYTHING_THERE_IS } from '../workload/keys.js';
+import { bytesOf, ENTIRE_KEYSPACE } from '../workload/keys.js';
 import { safety } from './violation.js';
-import { showResult } from './answers.js';
+import { showResult } from './responses.js';
 
-const ALL_BYTES = bytesOf(EVERYTHING_THERE_IS);
+const ALL_BYTES = bytesOf(ENTIRE_KEYSPACE);
 
 /** The parts of a state machine that this checker inspects. */
 type StateMachineView = Pick<
@@ -51,18 +51,18 @@ interface FirstResult {
 }
 
 /** The progress of a state machine, as visible to clients. */
-export interface Reached {
+export interface StateProgress {
   readonly revision: Revision;
   readonly compactRevision: Revision;
 }
 
-export class States {
+export class StateChecker {
   /** The highest slot that any replica has applied. */
   appliedThrough: Slot = 0;
   /**
    * The results that the log produced, by command checksum, each with the state after the first slot that produced it.
    */
-  private readonly given = new Map<number, Map<string, Reached>>();
+  private readonly given = new Map<number, Map<string, StateProgress>>();
   private readonly loads = new Map<Incarnation, number>();
   private readonly slots = new Map<Slot, AppliedSlot>();
   /** The replicas whose state was made to diverge and has not been replaced since. */
@@ -88,7 +88,7 @@ export class States {
   }
 
   /** The state after the first slot that produced this result for the command, or null if no slot did. */
-  reachedWith(command: Uint8Array, result: CommandResult): Reached | null {
+  reachedWith(command: Uint8Array, result: CommandResult): StateProgress | null {
     return this.given.get(crc32(command))?.get(showResult(result)) ?? null;
   }
 
@@ -169,14 +169,14 @@ export class States {
       );
     for (const [i, command] of commands.entries()) {
       const result = results[i] as CommandResult;
-      this.judgeOnce(slot, command, result);
-      const name = crc32(splitAsked(command).command);
-      const given = this.given.get(name) ?? new Map<string, Reached>();
+      this.checkExactlyOnce(slot, command, result);
+      const name = crc32(splitToken(command).command);
+      const given = this.given.get(name) ?? new Map<string, StateProgress>();
       const shown = showResult(result);
       if (!given.has(shown)) given.set(shown, { revision, compactRevision });
       this.given.set(name, given);
     }
-    if (this.reference !== null) judgeModel(this.reference, slot, batch, results, state);
+    if (this.reference !== null) checkAgainstModel(this.reference, slot, batch, results, state);
   }
 
   /**
@@ -205,9 +205,9 @@ export class States {
   }
 
   /** S8: each sequence number of a session has one effect and one result, however many times it appears in the log. */
-  private judgeOnce(slot: Slot, command: Uint8Array, result: CommandResult): void {
+  private checkExactlyOnce(slot: Slot, command: Uint8Array, result: CommandResult): void {
     const { session, sequence } = peekCommand(command);
-    if (session === 0 || sequence === 0 || result.type === 'error' || isSignOfLife(command)) return;
+    if (session === 0 || sequence === 0 || result.type === 'error' || isSessionKeepAlive(command)) return;
     const name = `${session}/${sequence}`;
     const first = this.bySession.get(name);
     if (first === undefined) {
@@ -223,8 +223,8 @@ export class States {
 }
 
 /** An empty transaction stores no result, so the next mutation reuses its sequence number. */
-function isSignOfLife(bytes: Uint8Array): boolean {
-  const command = decodeCommand(splitAsked(bytes).command);
+function isSessionKeepAlive(bytes: Uint8Array): boolean {
+  const command = decodeCommand(splitToken(bytes).command);
   return command.type === 'txn' && command.success.length + command.failure.length === 0;
 }
 
@@ -235,7 +235,7 @@ function crcOf(results: readonly CommandResult[]): number {
 }
 
 /** Compares the results and the revisions after a slot with those of the reference model. */
-function judgeModel(
+function checkAgainstModel(
   reference: Reference,
   slot: Slot,
   batch: Batch,
@@ -252,14 +252,14 @@ function judgeModel(
     `revision ${at}, compacted ${all}, of programs ${programs}`;
   const shown = show(state.revision, state.compactRevision, state.compactRevisionOf(ALL_BYTES));
   const { revision, compactRevision } = reference;
-  const expected = show(revision, compactRevision, reference.compactRevisionOf(EVERYTHING_THERE_IS));
+  const expected = show(revision, compactRevision, reference.compactRevisionOf(ENTIRE_KEYSPACE));
   if (shown !== expected) throw safety('model', `slot ${slot} is at ${shown}, not ${expected}`);
-  judgeUsage(reference, slot, state);
+  checkQuotaUsage(reference, slot, state);
 }
 
 /** Compares each token's quota usage with the reference model. */
-function judgeUsage(reference: Reference, slot: Slot, state: StateMachineView): void {
-  const show = (used: Used | null): string => `${used?.keys} keys and ${used?.bytes} bytes`;
+function checkQuotaUsage(reference: Reference, slot: Slot, state: StateMachineView): void {
+  const show = (used: TokenStorageUsage | null): string => `${used?.keys} keys and ${used?.bytes} bytes`;
   for (const { name, used } of state.auth(OWN_TOKEN, 0, true).tokens) {
     const expected = show(reference.usedBy(name));
     if (used !== undefined && show(used) !== expected)

@@ -6,29 +6,29 @@ import type { EndedRun, Scenario } from '../scenarios/scenario.js';
 import { bytes } from '../workload/keys.js';
 import { PROBE_CLIENT } from '../workload/probe.js';
 import type { SimWatcher } from '../workload/watcher.js';
-import { judgeState } from './answers.js';
-import type { Census } from './census.js';
+import { checkFinalState } from './responses.js';
+import type { ConvergenceCheck } from './convergence.js';
 import { type History, readOf } from './history.js';
 import type { Ledger } from './ledger.js';
-import { judgeNumbers } from './numbers.js';
+import { checkSequenceNumbers } from './sequence-numbers.js';
 import { liveness } from './violation.js';
 
 /** A finished run, with everything that the final checks inspect. */
-export interface JudgedRun extends EndedRun {
+export interface CheckedRun extends EndedRun {
   readonly scenario: Scenario | undefined;
   readonly history: History;
   readonly ledger: Ledger;
-  readonly census: Census;
+  readonly census: ConvergenceCheck;
   readonly watchers: readonly SimWatcher[];
   /** True when every member is up and has applied every slot. */
   readonly hasCaughtUp: boolean;
 }
 
 /** @throws Violation */
-export function judgeRun(run: JudgedRun): void {
+export function checkRun(run: CheckedRun): void {
   const { scenario, isHopeless, history, ledger, plan, census, reference, hasCaughtUp } = run;
   ledger.judge();
-  judgeNumbers(reference.versions.revisions);
+  checkSequenceNumbers(reference.versions.revisions);
   const isWhole = plan.operations.every(({ dice }) => dice === undefined);
   const states = hasCaughtUp
     ? census.keepers.flatMap(({ id, state }) => (state === null ? [] : { id, state }))
@@ -37,12 +37,12 @@ export function judgeRun(run: JudgedRun): void {
     [...history.keys].map((key) => ({ replica: String(id), key, ...readOf(state.get(bytes(key))) })),
   );
   history.judge(finals, isWhole);
-  for (const { id, state } of states) judgeState(reference, state, id);
+  for (const { id, state } of states) checkFinalState(reference, state, id);
   if (!isHopeless) mustHaveRecovered(run);
   scenario?.expect?.(run);
 }
 
-function mustHaveRecovered({ census, history, states, reference, watchers, hasCaughtUp }: JudgedRun): void {
+function mustHaveRecovered({ census, history, states, reference, watchers, hasCaughtUp }: CheckedRun): void {
   if (census.unsettled !== '') throw liveness('members', census.unsettled);
   const unanswered = history.operations.find(
     ({ client, outcome }) => client >= PROBE_CLIENT && outcome !== 'ok',

@@ -41,7 +41,7 @@ export interface LoadedState {
   readonly configurations: readonly ConfigurationAt[] | null;
 }
 
-export class Votes {
+export class ProtocolChecker {
   /** Slots that a quorum has on disk, with the hash of the value. */
   readonly chosen = new Map<Slot, string>();
   readonly chain = new ConfigurationChain();

@@ -5,7 +5,7 @@
  * "Since" means since the lesson's last narrated moment.
  */
 import { EMPTY } from './shown-disks.js';
-import { lastWith, REPLICAS, type Stage, type Told } from './stage.js';
+import { lastWith, REPLICAS, type Stage, type RecordedStep } from './stage.js';
 
 /** The text of a claim that has been verified. */
 export class Fact {
@@ -14,11 +14,11 @@ export class Fact {
 
 export class FalseClaim extends Error {}
 
-export class Facts {
+export class FactChecker {
   constructor(
     readonly stage: Stage,
     /** The steps that happened since the last moment. */
-    readonly since: readonly Told[],
+    readonly since: readonly RecordedStep[],
   ) {}
 
   leads(id: number): Fact {
@@ -76,21 +76,21 @@ export class Facts {
     const values = this.stage.disks.chosenIn(slot);
     return fact(
       values.length === 2,
-      `slot ${slot} has had two chosen values: ${values.map(worded).join(' and ')}`,
+      `slot ${slot} has had two chosen values: ${values.map(describeValue).join(' and ')}`,
     );
   }
 
   asked(id: number, value: string): Fact {
-    return fact(this.#wish(value)?.replica === id, `a client asks replica ${id} to store ${value}`);
+    return fact(this.#putOf(value)?.replica === id, `a client asks replica ${id} to store ${value}`);
   }
 
   isTold(value: string, answer: 'done' | 'unknown'): Fact {
     const words = { done: `“${value} is stored”`, unknown: `“I do not know whether ${value} is stored”` };
-    return fact(this.#wish(value)?.answer === answer, `the client is told ${words[answer]}`);
+    return fact(this.#putOf(value)?.answer === answer, `the client is told ${words[answer]}`);
   }
 
   isToldNothing(value: string): Fact {
-    return fact(this.#wish(value)?.answer === null, `the client who asked for ${value} has no answer`);
+    return fact(this.#putOf(value)?.answer === null, `the client who asked for ${value} has no answer`);
   }
 
   isCutOff(id: number): Fact {
@@ -195,7 +195,7 @@ export class Facts {
         each.slot === slot &&
         this.stage.disks.proposedAt(slot, each.ballot ?? '') === value,
     );
-    return fact(isProposed, `replica ${id} proposes ${worded(value)} in slot ${slot}`);
+    return fact(isProposed, `replica ${id} proposes ${describeValue(value)} in slot ${slot}`);
   }
 
   accepted(id: number, value: string, at: string): Fact {
@@ -206,7 +206,7 @@ export class Facts {
         ballot === at &&
         this.stage.disks.proposedAt(slot, at) === value,
     );
-    return fact(isAccepted, `replica ${id} accepts ${worded(value)} at ballot ${at}`);
+    return fact(isAccepted, `replica ${id} accepts ${describeValue(value)} at ballot ${at}`);
   }
 
   refused(id: number, from: number): Fact {
@@ -215,11 +215,11 @@ export class Facts {
   }
 
   /** The last step or message since the previous moment that has these fields. */
-  #last(fields: Partial<Told>): Told | undefined {
+  #last(fields: Partial<RecordedStep>): RecordedStep | undefined {
     return lastWith(this.since, fields);
   }
 
-  #wish(value: string) {
+  #putOf(value: string) {
     return this.stage.wishes.find((wish) => wish.value === value);
   }
 
@@ -238,6 +238,6 @@ function fact(evidence: unknown, text: string): Fact {
   return new Fact(text);
 }
 
-function worded(value: string): string {
+function describeValue(value: string): string {
   return value === EMPTY ? 'an empty entry' : value;
 }

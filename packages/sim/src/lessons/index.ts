@@ -2,7 +2,7 @@
  * The Paxos lessons that the console shows (packages/console/src/scenarios). `scripts/lessons.mjs` generates them into
  * that directory.
  */
-import type { Parts } from '../parts.js';
+import type { ReplicaOverrides } from '../overrides.js';
 import { DUEL } from './duel.js';
 import { HALF_ACCEPTED } from './half-accepted.js';
 import { HIGHEST_BALLOT } from './highest-ballot.js';
@@ -21,7 +21,7 @@ export const LESSONS: readonly Lesson[] = [
 ];
 
 /** A lesson as the console shows it. */
-export interface ToldLesson extends Omit<Lesson, 'play'> {
+export interface NarratedLesson extends Omit<Lesson, 'play'> {
   readonly moments: readonly Moment[];
 }
 
@@ -29,7 +29,10 @@ export interface ToldLesson extends Omit<Lesson, 'play'> {
  * Plays a lesson on the simulator.
  * @throws Error if one of its claims no longer holds
  */
-export async function tellLesson({ play, ...lesson }: Lesson, parts?: Parts): Promise<ToldLesson> {
+export async function narrateLesson(
+  { play, ...lesson }: Lesson,
+  parts?: ReplicaOverrides,
+): Promise<NarratedLesson> {
   const story = new Story(lesson.seed, parts);
   await play(story);
   return { ...lesson, moments: story.finish() };

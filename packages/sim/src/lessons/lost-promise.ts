@@ -1,9 +1,9 @@
-import type { Parts } from '../parts.js';
-import type { Stage, Wish } from './stage.js';
+import type { ReplicaOverrides } from '../overrides.js';
+import type { Stage, LessonPut } from './stage.js';
 import { type Lesson, said, type Story } from './story.js';
 
 /** A planted bug: replica 2 sends its promise without writing it to disk. */
-const WRITES_NO_PROMISE: Parts = {
+const WRITES_NO_PROMISE: ReplicaOverrides = {
   log: (log, { id }) => {
     if (id !== 2) return;
     const write = log.write.bind(log);
@@ -86,7 +86,10 @@ export const LOST_PROMISE: Lesson = {
   },
 };
 
-async function begin(story: Story, bug?: Parts): Promise<{ readonly stage: Stage; readonly green: Wish }> {
+async function begin(
+  story: Story,
+  bug?: ReplicaOverrides,
+): Promise<{ readonly stage: Stage; readonly green: LessonPut }> {
   const stage = await story.open(bug);
   stage.cut([1], [2, 3]);
   const green = stage.put(1, 'green');

@@ -18,7 +18,7 @@ export interface ShownMessage {
 /** The message types that lessons show. Heartbeats and the like are omitted. */
 const SHOWN: ReadonlySet<string> = new Set(['prepare', 'promise', 'nack', 'accept', 'accepted', 'chosen']);
 /** A message takes 1 ms. One that has been in flight for longer than this was lost. */
-const UNDER_WAY_MS = 1.5;
+const IN_FLIGHT_MS = 1.5;
 
 /**
  * The messages that were sent or arrived after `sinceMs`. A broadcast is shown as one message. Retransmissions, and
@@ -30,8 +30,8 @@ export function shownMessages(stage: Stage, sinceMs: number): ShownMessage[] {
     if (type !== 'message' || !SHOWN.has(message) || Math.max(at, arrives ?? 0) <= sinceMs) continue;
     const isThere = stage.host(to).isUp;
     if (arrives === null && !isThere) continue;
-    const isUnderWay =
-      arrives === null && !stage.cuts.has(`${from}-${to}`) && stage.nowMs - at < UNDER_WAY_MS;
+    const isInFlight =
+      arrives === null && !stage.cuts.has(`${from}-${to}`) && stage.nowMs - at < IN_FLIGHT_MS;
     const name = `${from} ${message} ${ballot} ${slot}`;
     const first = { from: Number(from), to: [], lost: [], underWay: [], message, ballot, slot, value: '' };
     const known = shown.get(name) ?? first;
@@ -39,8 +39,8 @@ export function shownMessages(stage: Stage, sinceMs: number): ShownMessage[] {
     shown.set(name, {
       ...known,
       to: [...others(known.to), to].sort((a, b) => a - b),
-      lost: arrives === null && !isUnderWay ? [...others(known.lost), to] : others(known.lost),
-      underWay: isUnderWay ? [...others(known.underWay), to] : others(known.underWay),
+      lost: arrives === null && !isInFlight ? [...others(known.lost), to] : others(known.lost),
+      underWay: isInFlight ? [...others(known.underWay), to] : others(known.underWay),
     });
   }
   return [...shown.values()];

@@ -6,20 +6,20 @@
 import { decodeServerFrame, encodeCommand, encodeRequest, NO_ORIGIN, type Response } from '@kvd/protocol';
 import type { LogStore } from '@kvd/replica';
 import type { Host } from '../machine/host.js';
-import { UNHEARD } from '../network/connections.js';
-import { type PartOwner, type Parts, REAL_PARTS } from '../parts.js';
+import { IGNORE_SERVER_FRAMES } from '../network/connections.js';
+import { type OverrideContext, type ReplicaOverrides, NO_OVERRIDES } from '../overrides.js';
 import type { Plan } from '../plan/plan.js';
 import { findTarget } from '../run/cluster.js';
 import { World } from '../run/world.js';
 import { type ShownDisk, ShownDisks } from './shown-disks.js';
 
 /** The maximum virtual time that a lesson waits for a condition. */
-const PATIENCE_MS = 8_000;
+const WAIT_TIMEOUT_MS = 8_000;
 export const REPLICAS = [1, 2, 3] as const;
 const KEY = 'colour';
 
 /** A replica's step or a message, in the format of the trace files that the console plays (TESTING.md). */
-export interface Told {
+export interface RecordedStep {
   readonly type: string;
   readonly at: number;
   readonly replica?: number;
@@ -32,7 +32,7 @@ export interface Told {
 }
 
 /** A client's put and the response to it. */
-export interface Wish {
+export interface LessonPut {
   readonly value: string;
   readonly replica: number;
   /** Null until the response arrives. */
@@ -41,7 +41,7 @@ export interface Wish {
 
 export class Stage {
   readonly world: World;
-  readonly wishes: Wish[] = [];
+  readonly wishes: LessonPut[] = [];
   readonly cuts = new Set<string>();
   /** The number of faults that the lesson has injected so far. */
   faults = 0;
@@ -50,9 +50,9 @@ export class Stage {
   private constructor(
     seed: number,
     /** The overrides that plant a bug. */
-    readonly bug: Parts,
+    readonly bug: ReplicaOverrides,
   ) {
-    const log = (store: LogStore, owner: PartOwner): void => {
+    const log = (store: LogStore, owner: OverrideContext): void => {
       this.disks.observe(store, owner.identity.incarnation);
       bug.log?.(store, owner);
     };
@@ -61,11 +61,11 @@ export class Stage {
 
   /** True if no bug is planted, in which case the invariant checkers must find no violation. */
   get isHonest(): boolean {
-    return this.bug === REAL_PARTS;
+    return this.bug === NO_OVERRIDES;
   }
 
   /** Starts a cluster with replica 1 as the leader. */
-  static async open(seed: number, bug: Parts = REAL_PARTS): Promise<Stage> {
+  static async open(seed: number, bug: ReplicaOverrides = NO_OVERRIDES): Promise<Stage> {
     const stage = new Stage(seed, bug);
     for (const host of stage.world.hosts) stage.world.clock.after(host.id, () => host.start());
     await stage.until('replica 1 leads', () => stage.leader === 1 && stage.isSettled);
@@ -73,20 +73,20 @@ export class Stage {
   }
 
   /**
-   * Runs the cluster until `isSo` returns true.
+   * Runs the cluster until `condition` returns true.
    * @throws Error if that does not happen in time
    */
-  async until(what: string, isSo: () => boolean): Promise<void> {
+  async until(what: string, condition: () => boolean): Promise<void> {
     const { clock } = this.world;
-    const endMs = clock.nowMs + PATIENCE_MS;
-    while (!isSo()) {
+    const endMs = clock.nowMs + WAIT_TIMEOUT_MS;
+    while (!condition()) {
       if (!(await this.#step(endMs)))
         throw new Error(`seed ${this.world.plan.seed}: it never came about that ${what}`);
     }
   }
 
-  answered(wish: Wish): Promise<void> {
-    return this.until(`${wish.value} is done`, () => wish.answer !== null);
+  answered(put: LessonPut): Promise<void> {
+    return this.until(`${put.value} is done`, () => put.answer !== null);
   }
 
   /** Runs the cluster until `replica` has promised a ballot of replica `to`. */
@@ -111,8 +111,8 @@ export class Stage {
   }
 
   /** The steps recorded so far. For a message in flight, `arrives` is null. */
-  get told(): readonly Told[] {
-    return (this.world.journal.recording?.events ?? []) as unknown as Told[];
+  get told(): readonly RecordedStep[] {
+    return (this.world.journal.recording?.events ?? []) as unknown as RecordedStep[];
   }
 
   get nowMs(): number {
@@ -145,7 +145,7 @@ export class Stage {
   }
 
   /** True if a step or message with these fields has been recorded. */
-  saw(fields: Partial<Told>): boolean {
+  saw(fields: Partial<RecordedStep>): boolean {
     return lastWith(this.told, fields) !== undefined;
   }
 
@@ -179,8 +179,8 @@ export class Stage {
   // Actions of a lesson
 
   /** Sends a client's put to a replica. */
-  put(replica: number, value: string): Wish {
-    const wish: Wish = { value, replica, answer: null };
+  put(replica: number, value: string): LessonPut {
+    const put: LessonPut = { value, replica, answer: null };
     const command = encodeCommand({
       type: 'put',
       origin: NO_ORIGIN,
@@ -188,17 +188,17 @@ export class Stage {
       value: Buffer.from(value),
     });
     const onResponse = (_: number, response: Response): void => {
-      wish.answer = response.type === 'error' ? 'unknown' : 'done';
+      put.answer = response.type === 'error' ? 'unknown' : 'done';
     };
     const client = {
       id: this.wishes.length,
       slowMs: 0,
-      onFrame: (frame: Uint8Array) => decodeServerFrame(frame, { ...UNHEARD, onResponse }),
+      onFrame: (frame: Uint8Array) => decodeServerFrame(frame, { ...IGNORE_SERVER_FRAMES, onResponse }),
     };
-    this.wishes.push(wish);
-    const frame = encodeRequest(1, { type: 'mutate', timeoutMs: PATIENCE_MS, command });
+    this.wishes.push(put);
+    const frame = encodeRequest(1, { type: 'mutate', timeoutMs: WAIT_TIMEOUT_MS, command });
     this.world.connections.request(client, replica, frame);
-    return wish;
+    return put;
   }
 
   /** Cuts every link between `some` and `others`. Messages in flight on those links are lost. */
@@ -269,9 +269,12 @@ export class Stage {
 }
 
 /** The last step or message that has these fields. */
-export function lastWith(steps: readonly Told[], fields: Partial<Told>): Told | undefined {
+export function lastWith(
+  steps: readonly RecordedStep[],
+  fields: Partial<RecordedStep>,
+): RecordedStep | undefined {
   return steps.findLast((step) =>
-    Object.entries(fields).every(([name, value]) => step[name as keyof Told] === value),
+    Object.entries(fields).every(([name, value]) => step[name as keyof RecordedStep] === value),
   );
 }
 

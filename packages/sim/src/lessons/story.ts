@@ -2,8 +2,8 @@
  * Collects the narrated moments of a lesson. Each has a sentence built from verified facts, the disk contents at that
  * time, and the messages since the previous moment. The console displays them (packages/console/src/scenarios).
  */
-import { type Fact, Facts, FalseClaim } from './facts.js';
-import { type Parts, REAL_PARTS } from '../parts.js';
+import { type Fact, FactChecker, FalseClaim } from './facts.js';
+import { type ReplicaOverrides, NO_OVERRIDES } from '../overrides.js';
 import { nameValues, type ShownMessage, shownMessages } from './shown-messages.js';
 import { REPLICAS, Stage } from './stage.js';
 
@@ -60,9 +60,9 @@ export interface ShownReplica {
 }
 
 /** A question, with the fact that would make each answer correct. The next moment must prove exactly one of them. */
-interface Asked {
+interface QuestionSpec {
   readonly text: string;
-  readonly answers: Readonly<Record<string, (facts: Facts) => Fact>>;
+  readonly answers: Readonly<Record<string, (facts: FactChecker) => Fact>>;
   /** Why each wrong answer is wrong, in the order of the answers. */
   readonly fails?: readonly string[];
 }
@@ -81,19 +81,19 @@ export class Story {
   #from = 0;
   #sinceMs = 0;
   #faults = 0;
-  #asked: Asked | null = null;
+  #pendingQuestion: QuestionSpec | null = null;
 
   /** @param parts lets a test plant a bug in all clusters of the lesson */
   constructor(
     readonly seed: number,
-    readonly parts: Parts = REAL_PARTS,
+    readonly parts: ReplicaOverrides = NO_OVERRIDES,
   ) {}
 
   /**
    * Starts a new cluster, to which all following moments refer.
    * @param bug the bug that the lesson demonstrates
    */
-  async open(bug: Parts = this.parts): Promise<Stage> {
+  async open(bug: ReplicaOverrides = this.parts): Promise<Stage> {
     this.#stage = await Stage.open(this.seed, bug);
     this.skip();
     return this.#stage;
@@ -107,14 +107,14 @@ export class Story {
   }
 
   /** @throws FalseClaim if the sentence claims something that did not happen */
-  tell(sentence: (facts: Facts) => string, why = '', asks: Asked | null = null): void {
+  tell(sentence: (facts: FactChecker) => string, why = '', asks: QuestionSpec | null = null): void {
     const stage = this.#open;
     const since = stage.told.slice(this.#from);
-    const facts = new Facts(stage, since);
+    const facts = new FactChecker(stage, since);
     if (stage.isHonest && stage.world.violation !== null) throw stage.world.violation;
     if (SPECIFIC.test(why)) throw new FalseClaim(`a rule speaks of what happens: ${why}`);
-    this.#answer(facts);
-    this.#asked = asks;
+    this.#resolveQuestion(facts);
+    this.#pendingQuestion = asks;
     const { faults } = stage;
     this.#stages.push(stage);
     this.moments.push({
@@ -140,10 +140,10 @@ export class Story {
   }
 
   /** Attaches the pending question to the previous moment, now that its answer can be determined. */
-  #answer(facts: Facts): void {
+  #resolveQuestion(facts: FactChecker): void {
     const last = this.moments.at(-1);
-    if (this.#asked === null || last === undefined) return;
-    const { text, answers, fails = [] } = this.#asked;
+    if (this.#pendingQuestion === null || last === undefined) return;
+    const { text, answers, fails = [] } = this.#pendingQuestion;
     const right = Object.values(answers).map((fact) => isTrue(() => fact(facts)));
     if (right.filter(Boolean).length !== 1)
       throw new FalseClaim(`“${text}” has ${right.filter(Boolean).length} right answers`);

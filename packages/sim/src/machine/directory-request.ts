@@ -7,7 +7,7 @@ const APART_BYTES = 4;
 const SPAN_REVISIONS = 32;
 const FIRST_LIFE = 1;
 
-interface ProcessFacts {
+interface ProcessSettings {
   readonly replicaId: number;
   /** The list of founding members, or an empty string for a replica that joins. */
   readonly founding: string;
@@ -18,7 +18,7 @@ interface ProcessFacts {
 
 export function directoryRequest(
   random: Random,
-  { replicaId, founding, witness, life, level }: ProcessFacts,
+  { replicaId, founding, witness, life, level }: ProcessSettings,
 ): Parameters<typeof openMemoryDirectory>[1] {
   return {
     replicaId,

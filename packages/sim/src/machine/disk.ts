@@ -21,14 +21,14 @@ export interface DiskTimes {
 }
 
 /** A queue of writes that complete in order. */
-interface Queue {
+interface WriteQueue {
   /** The time at which the last write will complete. */
   lastMs: number;
 }
 
 interface Write {
   readonly task: () => void;
-  readonly queue: Queue;
+  readonly queue: WriteQueue;
   /** True if the write has completed or was lost. */
   over: boolean;
 }
@@ -41,7 +41,7 @@ export class VirtualDisk {
   private stuck = false;
   private held: (() => void)[] = [];
   private writes: Write[] = [];
-  private readonly queues: readonly [Queue, Queue] = [{ lastMs: 0 }, { lastMs: 0 }];
+  private readonly queues: readonly [WriteQueue, WriteQueue] = [{ lastMs: 0 }, { lastMs: 0 }];
   private writesDone = 0;
   /** Number of the current process. Completions for earlier processes are ignored. */
   private life = 0;
@@ -79,7 +79,7 @@ export class VirtualDisk {
     return this.schedule(this.queues[1], onWrite);
   }
 
-  private schedule(queue: Queue, onWrite: () => void): Schedule {
+  private schedule(queue: WriteQueue, onWrite: () => void): Schedule {
     const { life } = this;
     return (task, kind) => {
       if (life !== this.life) return;

@@ -15,13 +15,13 @@ import {
   openMemoryDirectory,
   WRITE_AHEAD_LEVEL,
 } from '@kvd/store';
-import { judgeSentFrame } from '../judges/sent-frames.js';
+import { checkSentFrame } from '../judges/sent-frames.js';
 import { safety } from '../judges/violation.js';
 import { Dialler } from '../network/dialler.js';
-import type { Station } from '../network/station.js';
+import type { NetworkNode } from '../network/network-node.js';
 import { writeAsAtLevel } from '../bugs/write-ahead-bugs.js';
-import type { PartOwner } from '../parts.js';
-import type { Fuse, WritesAtCrash } from '../plan/plan.js';
+import type { OverrideContext } from '../overrides.js';
+import type { CrashTrigger, WritesAtCrash } from '../plan/plan.js';
 import { describeFrame } from '../run/describe.js';
 import { MARK } from '../run/journal.js';
 import { Random } from '../run/random.js';
@@ -30,24 +30,24 @@ import { DiskLoss } from './disk-loss.js';
 import { VirtualDisk } from './disk.js';
 import { addressOf } from './founding.js';
 import { Inbox } from './inbox.js';
-import { levelIn } from './level-in.js';
+import { requiredLevelOfFrame } from './frame-version.js';
 import { observeLog, observeState, type StorageOwner } from './observed-storage.js';
 import { replicaOptions } from './replica-options.js';
 import { StorageGuard } from './storage-guard.js';
-import type { Surroundings } from './surroundings.js';
+import type { MachineContext } from './machine-context.js';
 
 const RESTART_MS = 400;
 /** The probability that a directory verification is aborted for a reason unrelated to the disk. */
 const CUT_SHORT = 0.1;
 
 /** The part of a state that is modified to make it diverge. */
-interface StateInside {
+interface StateHashInternals {
   readonly model: { readonly runningHash: { mix(value: number): void } };
 }
 
 export type Phase = 'down' | 'opening' | 'up';
 
-export class Host implements Station {
+export class Host implements NetworkNode {
   address: string;
   readonly disk: VirtualDisk;
   phase: Phase = 'down';
@@ -71,7 +71,7 @@ export class Host implements Station {
   /** The random stream that decides the outcome of directory verifications. */
   private readonly checks: Random;
   private readonly inbox = new Inbox((event) => this.run(event));
-  private fuse: { what: Fuse['what']; count: number; blow: () => void } | null = null;
+  private fuse: { what: CrashTrigger['what']; count: number; blow: () => void } | null = null;
   /**
    * True if the process died in the middle of an event. Whatever it does for the rest of that event has no external
    * effect.
@@ -87,11 +87,11 @@ export class Host implements Station {
   private joins: boolean;
   private places: readonly string[] = [];
   private readonly loss = new DiskLoss();
-  private readonly onWrite = (): void => this.burn('write');
+  private readonly onWrite = (): void => this.advanceCrashTrigger('write');
 
   constructor(
     readonly id: ReplicaId,
-    private readonly world: Surroundings,
+    private readonly world: MachineContext,
     /** The machine's number. It differs from the replica id when two machines have the same replica id. */
     readonly number: number = id,
   ) {
@@ -112,7 +112,7 @@ export class Host implements Station {
     return this.world.plan.witnesses.includes(this.id);
   }
 
-  dials(other: Station): boolean {
+  dials(other: NetworkNode): boolean {
     return this.dialler.dials(other);
   }
 
@@ -180,8 +180,8 @@ export class Host implements Station {
     const schedule = this.disk.newSchedule(this.onWrite);
     const ofState = world.plan.twoQueues ? this.disk.stateSchedule(this.onWrite) : schedule;
     const founding = this.joins ? '' : world.founding.list;
-    const facts = { replicaId: id, founding, witness: this.isWitness, life, level };
-    const request = directoryRequest(this.random, facts);
+    const settings = { replicaId: id, founding, witness: this.isWitness, life, level };
+    const request = directoryRequest(this.random, settings);
     const ports: MemoryProcessPorts = {
       after: (delayMs, task) =>
         world.clock.after(delayMs, () => {
@@ -240,7 +240,7 @@ export class Host implements Station {
   }
 
   /** Arms a crash trigger, which kills the process on its `count`th send or write from now. */
-  light(fuse: Fuse, blow: () => void): void {
+  light(fuse: CrashTrigger, blow: () => void): void {
     if (this.phase !== 'down') this.fuse = { ...fuse, blow };
   }
 
@@ -268,7 +268,7 @@ export class Host implements Station {
 
   onFrame(from: Identity, bytes: Uint8Array): void {
     const { replica, world } = this;
-    if (replica === null || (this.level < LEVEL && levelIn(bytes) > this.level)) return;
+    if (replica === null || (this.level < LEVEL && requiredLevelOfFrame(bytes) > this.level)) return;
     world.journal.recording?.onArrival(this.number, bytes);
     world.journal.say(this.id, () => `receives from ${from.replicaId}: ${describeFrame(bytes)}`);
     world.rollbacks.onFrame(this, from, bytes);
@@ -284,7 +284,7 @@ export class Host implements Station {
     this.replica?.onPeerDisconnected(from);
   }
 
-  accepts(other: Station): boolean {
+  accepts(other: NetworkNode): boolean {
     const isSameCluster =
       other.clusterId === '' || this.clusterId === '' || other.clusterId === this.clusterId;
     return this.isUp && isSameCluster && other.level >= this.clusterLevel;
@@ -307,7 +307,7 @@ export class Host implements Station {
     if (this.zombie && life === this.life && this.phase !== 'down') this.fuse?.blow();
   }
 
-  private burn(what: Fuse['what']): void {
+  private advanceCrashTrigger(what: CrashTrigger['what']): void {
     const { fuse } = this;
     if (fuse === null || fuse.what !== what || this.zombie) return;
     fuse.count -= 1;
@@ -425,7 +425,7 @@ export class Host implements Station {
     });
   }
 
-  private owner(): PartOwner {
+  private owner(): OverrideContext {
     const { world } = this;
     return {
       id: this.id,
@@ -458,10 +458,10 @@ export class Host implements Station {
   }
 
   private send(to: ReplicaId, bytes: Uint8Array, isAhead = false): boolean {
-    this.burn('send');
+    this.advanceCrashTrigger('send');
     const { world, identity, life } = this;
     if (this.zombie || identity === null || this.phase === 'down') return false;
-    judgeSentFrame(world.votes, { identity, life }, bytes, (judge) => world.guard(judge));
+    checkSentFrame(world.votes, { identity, life }, bytes, (judge) => world.guard(judge));
     world.journal.say(this.id, () => `sends to ${to}: ${describeFrame(bytes)}`);
     const station = this.dialler.stationOf(to);
     if (station !== undefined) world.journal.recording?.onSend(this.id, to, station.number, bytes);
@@ -470,10 +470,10 @@ export class Host implements Station {
 
   private guard(opened: OpenedDirectory): StorageGuard {
     const { life, world, id } = this;
-    const isThere = (): boolean => life === this.life && !this.zombie;
+    const isAlive = (): boolean => life === this.life && !this.zombie;
     return new StorageGuard({
       opened,
-      replica: () => (isThere() ? this.replica : null),
+      replica: () => (isAlive() ? this.replica : null),
       after: (delayMs, run) => this.after(delayMs, run),
       say: (what) => world.journal.say(id, () => what),
       exit: (reason) => {
@@ -522,6 +522,6 @@ export class Host implements Station {
   }
 }
 
-function insideOf(state: KvState): StateInside {
-  return state as unknown as StateInside;
+function insideOf(state: KvState): StateHashInternals {
+  return state as unknown as StateHashInternals;
 }

@@ -16,13 +16,13 @@ export class Inbox {
     else if (this.backlog.length < BACKLOG_MAX) this.backlog.push(event);
   }
 
-  /** Delivers the buffered events. `isThere` returns false once one of them has killed the process. */
-  resume(isThere: () => boolean): void {
+  /** Delivers the buffered events. `isAlive` returns false once one of them has killed the process. */
+  resume(isAlive: () => boolean): void {
     const { backlog } = this;
     this.isPaused = false;
     this.backlog = [];
     for (const event of backlog) {
-      if (!isThere()) return;
+      if (!isAlive()) return;
       this.run(event);
     }
   }

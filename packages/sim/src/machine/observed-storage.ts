@@ -5,10 +5,10 @@ import { StoreError } from '@kvd/store';
 import { safety } from '../judges/violation.js';
 import { MARK } from '../run/journal.js';
 import type { VirtualDisk } from './disk.js';
-import type { Surroundings } from './surroundings.js';
+import type { MachineContext } from './machine-context.js';
 
 /** The parts of the simulated world that receive the observations. */
-type Judged = Pick<Surroundings, 'journal' | 'votes' | 'states' | 'guard'>;
+type CheckerContext = Pick<MachineContext, 'journal' | 'votes' | 'states' | 'guard'>;
 
 /** What the invariant checkers need from the process. */
 export interface StorageOwner {
@@ -20,7 +20,12 @@ export interface StorageOwner {
   reloading(isUnderWay: boolean): void;
 }
 
-export function observeLog(log: LogStore, identity: Identity, owner: StorageOwner, world: Judged): void {
+export function observeLog(
+  log: LogStore,
+  identity: Identity,
+  owner: StorageOwner,
+  world: CheckerContext,
+): void {
   const { journal, votes } = world;
   const { id } = owner;
   const write = log.write.bind(log);
@@ -75,14 +80,19 @@ function describePersist({ promised, entries, chosenThrough, configurations, cut
   return parts.join(', ');
 }
 
-/** `isKept` is false for a witness, which applies slots but keeps no state. */
-export function observeState(state: StateMachine, identity: Identity, isKept: boolean, world: Judged): void {
+/** `hasState` is false for a witness, which applies slots but keeps no state. */
+export function observeState(
+  state: StateMachine,
+  identity: Identity,
+  hasState: boolean,
+  world: CheckerContext,
+): void {
   const { journal, states, votes } = world;
   const onLoaded = (): void => {
     const { durableThrough, appliedThrough } = state;
-    const configurations = isKept ? state.configurations : null;
+    const configurations = hasState ? state.configurations : null;
     world.guard(() => votes.onLoaded(identity, { durableThrough, appliedThrough, configurations }));
-    if (isKept) world.guard(() => states.onLoaded(identity, state));
+    if (hasState) world.guard(() => states.onLoaded(identity, state));
   };
   const apply = state.apply.bind(state);
   const reload = state.reload.bind(state);
@@ -90,7 +100,7 @@ export function observeState(state: StateMachine, identity: Identity, isKept: bo
     world.guard(() => votes.onApplied(identity, slot, value));
     const results = apply(slot, value);
     journal.mark(MARK.apply, identity.replicaId, slot);
-    if (isKept) world.guard(() => states.onApplied(identity, slot, value, results, state));
+    if (hasState) world.guard(() => states.onApplied(identity, slot, value, results, state));
     return results;
   };
   state.reload = (done) =>

@@ -1,6 +1,6 @@
 /** Builds a replica's options from the plan. */
 import type { ReplicaOptions } from '@kvd/replica';
-import type { Surroundings } from './surroundings.js';
+import type { MachineContext } from './machine-context.js';
 
 /** Options that differ from machine to machine. */
 export interface MachineOptions {
@@ -15,7 +15,7 @@ export interface MachineOptions {
 }
 
 export function replicaOptions(
-  { plan, contacts, founding }: Pick<Surroundings, 'plan' | 'contacts' | 'founding'>,
+  { plan, contacts, founding }: Pick<MachineContext, 'plan' | 'contacts' | 'founding'>,
   { address, joins, isWitness, level, mayFound, newClusterId }: MachineOptions,
 ): ReplicaOptions {
   return {

@@ -27,7 +27,7 @@ const SLOW_WEIGHT = 30_000;
 const SLOW_MS = 150;
 
 /** A handler that ignores every frame; callers override the methods they need. An invalid frame is a bug. */
-const NOTHING: ClientFrameHandler = {
+const IGNORE_CLIENT_FRAMES: ClientFrameHandler = {
   onHello: () => undefined,
   onRequest: () => undefined,
   onInvalidRequest: (_, error) => {
@@ -49,7 +49,7 @@ export interface ClientEnd {
 }
 
 /** The corresponding handler that ignores every frame from a replica. */
-export const UNHEARD = {
+export const IGNORE_SERVER_FRAMES = {
   onWelcome: () => undefined,
   onResponse: () => undefined,
   onWatchMessage: () => undefined,
@@ -84,9 +84,9 @@ export class Connections {
     if (host === null) return false;
     world.journal.markBytes(MARK.client, client.id * 16 + to, frame);
     const { life, identity } = host;
-    let judge: (response: Response) => void = () => undefined;
+    let check: (response: Response) => void = () => undefined;
     const sink = host.sink((requestId, response) => {
-      world.guard(() => judge(response));
+      world.guard(() => check(response));
       const answer = encodeResponse(requestId, response);
       world.journal.markBytes(MARK.client, to * 16 + client.id, answer);
       world.journal.say(to, () => `answers client ${client.id} ${describeResponse(response)}`);
@@ -98,9 +98,9 @@ export class Connections {
       if (host.life !== life) return;
       host.deliver(() =>
         decodeClientFrame(frame, {
-          ...NOTHING,
+          ...IGNORE_CLIENT_FRAMES,
           onRequest: (requestId, request) => {
-            if (identity !== null) judge = world.told.asks(identity, request);
+            if (identity !== null) check = world.told.asks(identity, request);
             host.replica?.request(sink, requestId, request);
           },
         }),
@@ -117,7 +117,7 @@ export class Connections {
     id: number,
     to: ReplicaId,
     slow: boolean,
-    hears: (frame: Uint8Array) => void,
+    onFrame: (frame: Uint8Array) => void,
     lost: () => void,
   ): WatchLink | null {
     const { world, watchRandom } = this;
@@ -125,7 +125,7 @@ export class Connections {
     if (host === null) return null;
     const { clock, journal } = world;
     const { life, identity } = host;
-    let judge: (message: WatchMessage) => void = () => undefined;
+    let check: (message: WatchMessage) => void = () => undefined;
     const open: OpenLink = { hostId: to, lost };
     this.watching.add(open);
     const arrivesMs = { up: 0, down: 0 };
@@ -142,7 +142,7 @@ export class Connections {
       },
       tell: (watchId, message) => {
         if (host.life !== life) return;
-        world.guard(() => judge(message));
+        world.guard(() => check(message));
         const frame = encodeWatchMessage(watchId, message);
         journal.markBytes(MARK.client, to * 16 + id, frame);
         journal.say(to, () => `tells watcher ${id} ${describeWatchMessage(message)}`);
@@ -151,7 +151,7 @@ export class Connections {
         const delayMs = this.delay(watchRandom) + (slow ? watchRandom.exponential(SLOW_MS) : 0);
         inOrder('down', delayMs, () => {
           waiting -= bytes;
-          world.guard(() => hears(frame));
+          world.guard(() => onFrame(frame));
         });
       },
     };
@@ -163,9 +163,9 @@ export class Connections {
       send: (frame) =>
         deliver(() =>
           decodeClientFrame(frame, {
-            ...NOTHING,
+            ...IGNORE_CLIENT_FRAMES,
             onWatch: (watchId, request) => {
-              if (identity !== null) judge = world.told.watches(identity, request);
+              if (identity !== null) check = world.told.watches(identity, request);
               host.replica?.watch(sink, watchId, request);
             },
             onUnwatch: (watchId) => host.replica?.unwatch(sink, watchId),

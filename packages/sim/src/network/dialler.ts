@@ -3,16 +3,16 @@
  * dials. As in kvd, a peer's address is the one at which a replica with its id responds.
  */
 import type { ReplicaId } from '@kvd/paxos';
-import type { PeerPlaces } from '@kvd/replica';
-import type { Station } from './station.js';
+import type { PeerAddresses } from '@kvd/replica';
+import type { NetworkNode } from './network-node.js';
 
 export class Dialler {
   private peers: ReadonlyMap<ReplicaId, readonly string[]> = new Map();
 
-  constructor(private readonly stations: () => readonly Station[]) {}
+  constructor(private readonly stations: () => readonly NetworkNode[]) {}
 
   /** Returns false when the peers are the same as before. */
-  set(peers: readonly PeerPlaces[]): boolean {
+  set(peers: readonly PeerAddresses[]): boolean {
     const before = this.peers;
     this.peers = new Map(peers.map(({ id, address, others = [] }) => [id, [address, ...others]]));
     return (
@@ -21,11 +21,11 @@ export class Dialler {
     );
   }
 
-  dials(station: Station): boolean {
+  dials(station: NetworkNode): boolean {
     return this.stationOf(station.id) === station;
   }
 
-  stationOf(id: ReplicaId): Station | undefined {
+  stationOf(id: ReplicaId): NetworkNode | undefined {
     const places = this.peers.get(id) ?? [];
     const answering = this.stations().filter(
       (station) => station.id === id && places.includes(station.address),

@@ -8,10 +8,10 @@
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { AHEAD_LEVEL } from '@kvd/protocol';
-import type { Station } from './station.js';
+import type { NetworkNode } from './network-node.js';
 import type { VirtualClock } from '../run/clock.js';
-import { type Journal, MARK } from '../run/journal.js';
-import type { Weather } from '../plan/plan.js';
+import { type RunJournal, MARK } from '../run/journal.js';
+import type { NetworkConditions } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 
 /** The timeout after which a silent connection is dropped. */
@@ -26,8 +26,8 @@ const QUEUE_BYTES_MAX = 4 * 1024 * 1024;
 /** A frame longer than this does not arrive all at once, so the receiver can tell that it is in transit. */
 const LONG_BYTES = 1024;
 
-interface End {
-  readonly station: Station;
+interface LinkEnd {
+  readonly station: NetworkNode;
   /** True when the process at this end believes that the connection is open. */
   open: boolean;
   /** The replica at the other end, as known to the process at this end. */
@@ -40,7 +40,7 @@ interface End {
 }
 
 interface Link {
-  readonly ends: readonly [End, End];
+  readonly ends: readonly [LinkEnd, LinkEnd];
   up: boolean;
   /** The number of the current connection. Frames and notifications from earlier connections are ignored. */
   epoch: number;
@@ -48,33 +48,33 @@ interface Link {
 }
 
 export class Network {
-  private readonly stations: Station[] = [];
+  private readonly stations: NetworkNode[] = [];
   private readonly links: Link[] = [];
   private readonly byPair = new Map<number, Link>();
-  private readonly up = new Set<Station>();
+  private readonly up = new Set<NetworkNode>();
   /** The blocked directed pairs of machines, each with the number of faults that block it. */
   private readonly blocks = new Map<number, number>();
   /** The links with a non-empty outbox, each with the sending machine. */
-  private readonly full: [Link, Station][] = [];
+  private readonly full: [Link, NetworkNode][] = [];
 
   constructor(
-    stations: readonly Station[],
-    public weather: Weather,
+    stations: readonly NetworkNode[],
+    public weather: NetworkConditions,
     private readonly clock: VirtualClock,
     private readonly random: Random,
-    private readonly journal: Journal,
+    private readonly journal: RunJournal,
     /** If true, frames sent in the same event loop turn are transmitted together. */
     private readonly coalesce: boolean,
     /**
      * If true, frames arrive even after their connection has ended, as long as the receiving process is still running.
      */
-    private readonly outlasts: boolean,
+    private readonly hasLateFrames: boolean,
   ) {
     for (const station of stations) this.add(station);
   }
 
   /** Adds a machine. */
-  add(station: Station): void {
+  add(station: NetworkNode): void {
     for (const other of this.stations) {
       const link: Link = { ends: [newEnd(other), newEnd(station)], up: false, epoch: 0, connecting: false };
       this.links.push(link);
@@ -88,13 +88,13 @@ export class Network {
    * True if a long frame is in flight from one machine to the other, in which case urgent frames may be sent ahead of
    * it.
    */
-  isLate(from: Station, to: Station): boolean {
+  isLate(from: NetworkNode, to: NetworkNode): boolean {
     if (Math.min(from.level, to.level) < AHEAD_LEVEL) return false;
     const end = this.byPair.get(pair(from.number, to.number))?.ends.find(({ station }) => station === from);
     return end !== undefined && end.open && end.bytesUnderWay > LONG_BYTES;
   }
 
-  send(from: Station, to: Station, bytes: Uint8Array, isAhead = false): boolean {
+  send(from: NetworkNode, to: NetworkNode, bytes: Uint8Array, isAhead = false): boolean {
     const link = this.byPair.get(pair(from.number, to.number));
     if (link === undefined || !from.dials(to)) return false;
     const [end] = endsOf(link, from);
@@ -110,7 +110,7 @@ export class Network {
   }
 
   /** The replicas from which a long frame is in flight to this machine. */
-  arriving(station: Station): ReplicaId[] {
+  arriving(station: NetworkNode): ReplicaId[] {
     const others = this.linksOf(station).map((link) => endsOf(link, station)[1]);
     return others.filter(({ bytesUnderWay }) => bytesUnderWay > LONG_BYTES).map((other) => other.station.id);
   }
@@ -128,13 +128,13 @@ export class Network {
     }
   }
 
-  stationUp(station: Station): void {
+  stationUp(station: NetworkNode): void {
     this.up.add(station);
     for (const link of this.linksOf(station)) this.connect(link);
   }
 
   /** Called when a process has ended. Resets its connections. */
-  stationDown(station: Station): void {
+  stationDown(station: NetworkNode): void {
     this.up.delete(station);
     for (const link of this.linksOf(station)) {
       const [own, other] = endsOf(link, station);
@@ -147,7 +147,7 @@ export class Network {
   }
 
   /** Called when the set of peers that this machine dials has changed. */
-  redial(station: Station): void {
+  redial(station: NetworkNode): void {
     for (const link of this.linksOf(station)) {
       if (!link.up) {
         this.connect(link);
@@ -190,7 +190,7 @@ export class Network {
   /** `order` selects the sequence of frames, normal or urgent, behind which this frame arrives. */
   private transmit(
     link: Link,
-    sender: Station,
+    sender: NetworkNode,
     bytes: Uint8Array,
     order: 'lastArrivalMs' | 'lastAheadMs' = 'lastArrivalMs',
   ): void {
@@ -212,13 +212,13 @@ export class Network {
     }
     const { epoch } = link;
     const { life } = receiver;
-    const isVoid = (): boolean => link.epoch !== epoch && !(this.outlasts && receiver.life === life);
+    const isVoid = (): boolean => link.epoch !== epoch && !(this.hasLateFrames && receiver.life === life);
     for (let copy = 0; copy < copies; copy++) {
       let atMs = this.clock.nowMs + weather.delayMs + random.exponential(weather.jitterMs);
       if (random.chance(weather.reordering)) atMs += random.between(0, 10 * (weather.jitterMs + 1));
       else atMs = Math.max(atMs, to[order]);
       if (copy === 0) to[order] = Math.max(to[order], atMs);
-      if (this.outlasts && random.chance(LATE)) atMs += random.between(0, LATE_MS);
+      if (this.hasLateFrames && random.chance(LATE)) atMs += random.between(0, LATE_MS);
       this.clock.at(atMs, () => {
         if (isVoid()) return;
         if (copy === 0 && link.epoch === epoch) from.bytesUnderWay -= bytes.length;
@@ -249,7 +249,7 @@ export class Network {
     });
   }
 
-  private announce(link: Link, station: Station): void {
+  private announce(link: Link, station: NetworkNode): void {
     const [end, { station: other }] = endsOf(link, station);
     const { epoch } = link;
     end.station.deliver(() => {
@@ -262,7 +262,7 @@ export class Network {
   }
 
   /** Notifies a process when the other side starts or stops dialing it. */
-  private noticeDialler(end: End, other: Station): void {
+  private noticeDialler(end: LinkEnd, other: NetworkNode): void {
     const { peer, station } = end;
     const wants = other.dials(station);
     if (wants && peer === null && other.identity !== null) {
@@ -291,7 +291,7 @@ export class Network {
     this.clock.after(afterMs + CONNECT_MS, () => this.connect(link));
   }
 
-  private forget(end: End): void {
+  private forget(end: LinkEnd): void {
     const { peer } = end;
     end.open = false;
     end.peer = null;
@@ -299,22 +299,22 @@ export class Network {
     if (peer !== null) end.station.onDisconnected(peer);
   }
 
-  private linksOf(station: Station): Link[] {
+  private linksOf(station: NetworkNode): Link[] {
     return this.links.filter(({ ends }) => ends[0].station === station || ends[1].station === station);
   }
 }
 
 /** Returns this machine's end of the link, then the other end. */
-function endsOf({ ends: [a, b] }: Link, station: Station): [End, End] {
+function endsOf({ ends: [a, b] }: Link, station: NetworkNode): [LinkEnd, LinkEnd] {
   return a.station === station ? [a, b] : [b, a];
 }
 
-function newEnd(station: Station): End {
+function newEnd(station: NetworkNode): LinkEnd {
   return { station, open: false, peer: null, outbox: [], lastArrivalMs: 0, lastAheadMs: 0, bytesUnderWay: 0 };
 }
 
 /** Drops the frames that this end has sent. No more of them arrive, whether or not its process notices. */
-function dropFrames(end: End): void {
+function dropFrames(end: LinkEnd): void {
   end.outbox = [];
   end.bytesUnderWay = 0;
 }

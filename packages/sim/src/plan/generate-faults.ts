@@ -3,8 +3,8 @@
  * simultaneous faults find more bugs than two that are an hour apart.
  */
 import { type Random, times } from '../run/random.js';
-import { crash, cutOff, type Dice, inOrder } from './dice.js';
-import type { Fault, FaultAction, Target, Weather } from './plan.js';
+import { crash, cutOff, type FaultRandom, inOrder } from './fault-random.js';
+import type { Fault, FaultAction, Target, NetworkConditions } from './plan.js';
 
 /**
  * A weighted list: each kind appears in proportion to its probability. The other kinds occur only in scenarios, or
@@ -35,7 +35,7 @@ const FAULT_KINDS = [
   'storm',
 ] as const;
 
-export function drawFaults(dice: Dice): Fault[] {
+export function drawFaults(dice: FaultRandom): Fault[] {
   if (dice.chance(0.03)) return [];
   const { calmMs, electionTimeoutMs } = dice.plan;
   const kinds = dice.sample(FAULT_KINDS, dice.pick([1, 2, 3, 5, FAULT_KINDS.length]));
@@ -53,7 +53,7 @@ export function drawFaults(dice: Dice): Fault[] {
   return inOrder(episodes.flat());
 }
 
-export function drawWeather(random: Random): Weather {
+export function drawNetworkConditions(random: Random): NetworkConditions {
   const bad = random.chance(0.5);
   return {
     loss: bad ? random.pick([0, 0.01, 0.05, 0.15]) : 0,
@@ -64,7 +64,7 @@ export function drawWeather(random: Random): Weather {
   };
 }
 
-function drawFault(dice: Dice, kind: (typeof FAULT_KINDS)[number]): FaultAction {
+function drawFault(dice: FaultRandom, kind: (typeof FAULT_KINDS)[number]): FaultAction {
   const { replicas, electionTimeoutMs } = dice.plan;
   const drawMs = (): number => electionTimeoutMs * dice.pick([0.1, 0.7, 1.5, 4]) * dice.between(0.6, 1.5);
 
@@ -72,7 +72,7 @@ function drawFault(dice: Dice, kind: (typeof FAULT_KINDS)[number]): FaultAction 
   if (kind === 'partition' || kind === 'flap' || kind === 'storm') {
     const forMs = drawMs();
     if (kind === 'storm')
-      return { kind, weather: { ...drawWeather(dice), loss: dice.pick([0.1, 0.4]) }, forMs };
+      return { kind, weather: { ...drawNetworkConditions(dice), loss: dice.pick([0.1, 0.4]) }, forMs };
     if (kind === 'flap')
       return {
         kind,
@@ -156,10 +156,10 @@ function drawFault(dice: Dice, kind: (typeof FAULT_KINDS)[number]): FaultAction 
  * Generates a group of related faults, starting at `atMs`. They create, with the right timing, a situation that a
  * protocol rule exists to handle and that independent random faults produce too rarely.
  */
-export type Recipe = (dice: Dice, atMs: number) => Fault[];
+export type FaultRecipe = (dice: FaultRandom, atMs: number) => Fault[];
 
 /** A leader is paused and resumes while partitioned, still considering itself the leader. (S7) */
-export const sleepingLeader: Recipe = (dice, atMs) => {
+export const pausedLeader: FaultRecipe = (dice, atMs) => {
   const forMs = dice.elections(1.5, 4);
   return [
     cutOff('leader', forMs + dice.elections(0.3, 2), atMs, false),
@@ -171,7 +171,7 @@ export const sleepingLeader: Recipe = (dice, atMs) => {
  * A partitioned leader keeps proposing, but only it accepts the proposals. Its successor dies while few replicas have
  * its proposals. (S3)
  */
-const twoLeaders: Recipe = (dice, atMs) => {
+const twoLeaders: FaultRecipe = (dice, atMs) => {
   const forMs = dice.elections(1.5, 3.5);
   return [
     cutOff('leader', forMs, atMs, false),
@@ -180,7 +180,7 @@ const twoLeaders: Recipe = (dice, atMs) => {
 };
 
 /** A leader dies between sending accepts to one replica and to another. Soon after, the next leader dies too. (S3) */
-export const halfTold: Recipe = (dice, atMs) => {
+export const partialBroadcast: FaultRecipe = (dice, atMs) => {
   const dies = (laterMs: number): Fault =>
     crash(
       'leader',
@@ -193,7 +193,7 @@ export const halfTold: Recipe = (dice, atMs) => {
 };
 
 /** Replicas restart repeatedly, too quickly for their peers to notice. */
-export const hiccups: Recipe = (dice, atMs) =>
+export const rapidRestarts: FaultRecipe = (dice, atMs) =>
   times(dice.integer(2, 5), (i) => ({
     kind: 'crash',
     replica: dice.founder(),
@@ -205,7 +205,7 @@ export const hiccups: Recipe = (dice, atMs) =>
   }));
 
 /** A replica that is far behind comes back while others restart. (S9, S10) */
-export const lateFollower: Recipe = (dice, atMs) => {
+export const lateFollower: FaultRecipe = (dice, atMs) => {
   const replica = dice.founder();
   const forMs = dice.elections(4, 10);
   const dies = (victim: Target): Fault => {
@@ -222,4 +222,4 @@ export const lateFollower: Recipe = (dice, atMs) => {
   return [cutOff(replica, forMs, atMs, dice.chance(0.5)), dies(replica), dies('leader')];
 };
 
-const RECIPES = [sleepingLeader, twoLeaders, halfTold, hiccups, lateFollower];
+const RECIPES = [pausedLeader, twoLeaders, partialBroadcast, rapidRestarts, lateFollower];

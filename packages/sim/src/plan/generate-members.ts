@@ -3,16 +3,16 @@
  * losses. Two in five seeds have such a part. It uses its own random stream.
  */
 import { type Random, times } from '../run/random.js';
-import { inOrder } from './dice.js';
-import type { Fault, FaultAction, MemberAsk, Plan, Target } from './plan.js';
+import { inOrder } from './fault-random.js';
+import type { Fault, FaultAction, PlannedMemberChange, Plan, Target } from './plan.js';
 
-const SHARE = 0.4;
+const MEMBERSHIP_PROBABILITY = 0.4;
 const REPLICAS_MAX = 9;
 /**
  * A weighted list: each change appears in proportion to its probability. `readmit` matters only if the leader does not
  * readmit replicas automatically.
  */
-const ASKS: readonly MemberAsk['type'][] = [
+const CHANGE_TYPES: readonly PlannedMemberChange['type'][] = [
   'add',
   'add',
   'add',
@@ -29,7 +29,7 @@ const ASKS: readonly MemberAsk['type'][] = [
 ];
 
 export function withMembers(random: Random, drawn: Plan): Plan {
-  if (!random.chance(SHARE)) return drawn;
+  if (!random.chance(MEMBERSHIP_PROBABILITY)) return drawn;
   const plan = withMachines(random, drawn);
   const { faults, replicas, spares } = plan;
   // Some faults hit a spare instead.
@@ -80,7 +80,7 @@ function drawChange(random: Random, { electionTimeoutMs, replicas, spares }: Pla
   const anyId = (): number => random.integer(1, replicas + spares);
   const member = (): Target => (random.chance(0.3) ? 'leader' : anyId());
   const spare = (): number => replicas + random.integer(1, Math.max(1, spares));
-  const drawAsk = (type: MemberAsk['type'], newcomer: number): MemberAsk => {
+  const drawRequest = (type: PlannedMemberChange['type'], newcomer: number): PlannedMemberChange => {
     if (type === 'add') return { type, replica: newcomer, promote: random.chance(0.8) };
     if (type === 'replace') return { type, replica: newcomer, leaves: member() };
     if (type === 'accept-quorum') return { type, size: random.pick([0, 0, 1, 2, 3, 4]) };
@@ -95,5 +95,5 @@ function drawChange(random: Random, { electionTimeoutMs, replicas, spares }: Pla
     };
   if (dice < 0.36) return { kind: 'join', replica: spare() };
   if (dice < 0.42) return { kind: 'return', replica: anyId() };
-  return { kind: 'members', ask: drawAsk(random.pick(ASKS), spare()) };
+  return { kind: 'members', ask: drawRequest(random.pick(CHANGE_TYPES), spare()) };
 }

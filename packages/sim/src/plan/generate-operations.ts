@@ -1,7 +1,7 @@
 /** Generates the client operations of a plan. Most of them are timed to overlap with faults. */
 import { type Random, times } from '../run/random.js';
-import { inOrder } from './dice.js';
-import type { Fault, Operation, OperationKind, Shape } from './plan.js';
+import { inOrder } from './fault-random.js';
+import type { Fault, Operation, OperationKind, PlanShape } from './plan.js';
 
 /** Builds a weighted list, in which each kind appears as many times as its weight. */
 function weighted(weights: Partial<Record<OperationKind, number>>): OperationKind[] {
@@ -30,7 +30,7 @@ const TTL_MS_MIN = 150;
 /** `amount` scales the number of operations that use the data model. Default: chosen at random. */
 export function drawOperations(
   random: Random,
-  shape: Shape,
+  shape: PlanShape,
   faults: readonly Fault[],
   amount?: number,
 ): Operation[] {
@@ -42,7 +42,7 @@ export function drawOperations(
 
 function drawBasic(
   random: Random,
-  { keys, clients, electionTimeoutMs, calmMs }: Shape,
+  { keys, clients, electionTimeoutMs, calmMs }: PlanShape,
   faults: readonly Fault[],
 ): Operation[] {
   return times(random.pick([60, 120, 160]), () => {
@@ -64,7 +64,7 @@ function drawBasic(
 
 function drawData(
   random: Random,
-  { keys, clients, electionTimeoutMs, calmMs }: Shape,
+  { keys, clients, electionTimeoutMs, calmMs }: PlanShape,
   faults: readonly Fault[],
   amount: number,
 ): Operation[] {
@@ -99,7 +99,7 @@ function drawData(
 export function drawWriters(
   kind: 'tenant' | 'odd-writer',
   random: Random,
-  { clients, calmMs, electionTimeoutMs }: Shape,
+  { clients, calmMs, electionTimeoutMs }: PlanShape,
   count: number,
 ): Operation[] {
   return times(

@@ -3,11 +3,11 @@
  * and the client operations. Each seed draws its own mix, so faults occur both alone and in combination.
  */
 import { Random, times } from '../run/random.js';
-import { Dice, inOrder } from './dice.js';
-import { drawFaults, drawWeather } from './generate-faults.js';
+import { FaultRandom, inOrder } from './fault-random.js';
+import { drawFaults, drawNetworkConditions } from './generate-faults.js';
 import { withMembers } from './generate-members.js';
 import { drawOperations, drawWriters } from './generate-operations.js';
-import type { Fault, Plan, Shape } from './plan.js';
+import type { Fault, Plan, PlanShape } from './plan.js';
 
 /** Together with the grace period that follows, this makes every run last at least thirty virtual seconds (World). */
 const CALM_MS = 24_000;
@@ -24,7 +24,7 @@ const WITH_ODD_WRITERS = 9;
 export function randomPlan(seed: number, replicas: number | null): Plan {
   const random = new Random(seed, 'plan');
   const shape = drawShape(random, replicas ?? random.pick(SIZES), new Random(seed, 'limits'));
-  const faults = drawFaults(new Dice(random.seed(), 'faults', shape));
+  const faults = drawFaults(new FaultRandom(random.seed(), 'faults', shape));
   const drawn = withMembers(new Random(seed, 'members'), {
     seed,
     scenario: 'random',
@@ -56,7 +56,7 @@ function withTenants(plan: Plan): Plan {
  * `limits` is a separate random stream for some options, so that drawing them does not change the rest of a seed's
  * plan.
  */
-export function drawShape(random: Random, replicas: number, limits: Random): Shape {
+export function drawShape(random: Random, replicas: number, limits: Random): PlanShape {
   const tickMs = random.pick([20, 30, 50, 50]);
   const heartbeatMs = tickMs * random.integer(3, 5);
   const electionTimeoutMs = heartbeatMs * random.integer(3, 6);
@@ -77,7 +77,7 @@ export function drawShape(random: Random, replicas: number, limits: Random): Sha
     batchCommands: random.pick([1, 1, 2, 4096]),
     snapshotSlots: random.pick([1, 4, 16, 10_000]),
     drift: times(replicas, () => (drifting ? random.between(0.6, 1.5) : 1)),
-    weather: drawWeather(random),
+    weather: drawNetworkConditions(random),
     syncMs: random.pick([0.5, 2, 8]),
     readMs: 0.3,
     keys: random.pick([1, 3, 8]),

@@ -9,7 +9,7 @@ import type { PaxosRole } from '@kvd/replica';
 export type Target = number | 'leader';
 
 /** Delays a crash until its target has sent or written `count` times. */
-export interface Fuse {
+export interface CrashTrigger {
   readonly what: 'send' | 'write';
   readonly count: number;
 }
@@ -29,7 +29,7 @@ export type FaultAction =
       readonly writes: WritesAtCrash;
       /** The side file reverts to an older version, as in a power failure. */
       readonly sideLags: boolean;
-      readonly fuse: Fuse | null;
+      readonly fuse: CrashTrigger | null;
     }
   /** A power failure: all processes die at once. */
   | { readonly kind: 'crash-all'; readonly downMs: number; readonly writes: 'lost' | 'some' }
@@ -106,9 +106,9 @@ export type FaultAction =
     }
   /** The replica campaigns immediately, without a probe (Raft: pre-vote). */
   | { readonly kind: 'campaign'; readonly replica: Target }
-  | { readonly kind: 'storm'; readonly weather: Weather; readonly forMs: number }
+  | { readonly kind: 'storm'; readonly weather: NetworkConditions; readonly forMs: number }
   /** The operator requests a membership change. */
-  | { readonly kind: 'members'; readonly ask: MemberAsk }
+  | { readonly kind: 'members'; readonly ask: PlannedMemberChange }
   /** A spare machine is started, so that it can join on request. */
   | { readonly kind: 'join'; readonly replica: number }
   /** A replica that was removed and has stopped is started again, with its old directory. */
@@ -135,7 +135,7 @@ export type FaultAction =
  * A membership change for the operator to request. If it makes no sense for `replica` at that moment, another replica
  * is chosen.
  */
-export type MemberAsk =
+export type PlannedMemberChange =
   | { readonly type: 'add'; readonly replica: number; readonly promote: boolean }
   /** `replica` joins, and `leaves` is removed when `replica` has caught up. */
   | { readonly type: 'replace'; readonly replica: number; readonly leaves: Target }
@@ -145,7 +145,7 @@ export type MemberAsk =
 export type Fault = FaultAction & { readonly atMs: number };
 
 /** How the network treats messages. The first three are probabilities. */
-export interface Weather {
+export interface NetworkConditions {
   readonly loss: number;
   readonly duplication: number;
   readonly reordering: number;
@@ -254,7 +254,7 @@ export interface Plan {
   readonly twoQueues: boolean;
   /** The rate of each replica's clock, where 1 is accurate. */
   readonly drift: readonly number[];
-  readonly weather: Weather;
+  readonly weather: NetworkConditions;
   /** Mean time of a synced write, and of a read. */
   readonly syncMs: number;
   readonly readMs: number;
@@ -274,7 +274,7 @@ export interface Plan {
 }
 
 /** A plan before its faults and operations are drawn: the cluster, its timing and its clients. */
-export type Shape = Omit<Plan, 'seed' | 'scenario' | 'faults' | 'operations'>;
+export type PlanShape = Omit<Plan, 'seed' | 'scenario' | 'faults' | 'operations'>;
 
 /** The faults and operations of a seed that are kept, by index. Null keeps all. */
 export interface Selection {

@@ -44,7 +44,7 @@ export class PlainQueues {
     const touched = changed.flatMap(([key]) => /^kvd\/queue\/([^/]+)\//.exec(key)?.[1] ?? []);
     if (this.isStrict) for (const [job, waiting] of added) this.forget(job, waiting);
     for (const [key, after] of changed) if (after === null) this.forget(key);
-    for (const queue of due) this.bringDue(`kvd/queue/${queue}/`);
+    for (const queue of due) this.processDueTimers(`kvd/queue/${queue}/`);
     for (const queue of new Set([...touched, ...due])) {
       this.takeBack(`kvd/queue/${queue}/`);
       this.deal(`kvd/queue/${queue}/`);
@@ -70,7 +70,7 @@ export class PlainQueues {
       this.put(own.key, own.value, own.lease);
   }
 
-  private bringDue(queue: string): void {
+  private processDueTimers(queue: string): void {
     const { wallMs } = this.moment;
     for (const key of this.keys(`${queue}later/`)) {
       const [, time, order = ''] = /later\/(\d{16})-(.*)$/.exec(key) ?? [];

@@ -2,7 +2,13 @@
  * The reference model of quotas, as described in SECURITY.md ("Teams"). The production code keeps running totals. This
  * model only records which token is charged for each key, and sums the keys on every query, so no total can drift.
  */
-import { type Asker, type KeyRange, STRICT_QUEUES_LEVEL, type TxnOperation, type Used } from '@kvd/protocol';
+import {
+  type Principal,
+  type KeyRange,
+  STRICT_QUEUES_LEVEL,
+  type TxnOperation,
+  type TokenStorageUsage,
+} from '@kvd/protocol';
 import type { PlainEntry, PlainEvent, Versions } from './versions.js';
 
 /** The token that wrote a key last, and the range of its permissions that allowed the write. */
@@ -25,7 +31,7 @@ export class PlainQuotas {
   }
 
   /** Charges the keys that a command writes to its token. If `writer` is null, no token is charged. */
-  charge(events: readonly PlainEvent[], writer: Asker | null): void {
+  charge(events: readonly PlainEvent[], writer: Principal | null): void {
     for (const { key, after } of events) if (after !== null) this.setCharge(key, chargeFor(writer, key));
   }
 
@@ -44,7 +50,7 @@ export class PlainQuotas {
     for (const [key, charge] of this.charges) if (charge.owner === owner) this.charges.delete(key);
   }
 
-  usedBy(token: Asker): Used {
+  usedBy(token: Principal): TokenStorageUsage {
     const keys = [...this.charges].filter(([, charge]) => countsFor(token, charge));
     return sizeOf(keys.map(([key]) => this.versions.get(key)));
   }
@@ -54,7 +60,7 @@ export class PlainQuotas {
    * key that they write.
    */
   exceeds(
-    writer: Asker,
+    writer: Principal,
     events: readonly PlainEvent[],
     level: number,
     chargeOf = (key: string) => chargeFor(writer, key),
@@ -65,7 +71,7 @@ export class PlainQuotas {
     const removed = sizeOf(replaced.map(({ before }) => before));
     const added = sizeOf(written.map(({ after }) => after));
     const factor = events.every(({ key, after }) => after === null || isWorkerKey(key, level)) ? 2 : 1;
-    const isOver = (unit: keyof Used, max: number): boolean =>
+    const isOver = (unit: keyof TokenStorageUsage, max: number): boolean =>
       max > 0 && added[unit] > removed[unit] && used[unit] - removed[unit] + added[unit] > max * factor;
     return isOver('keys', writer.quota.maxKeys) || isOver('bytes', writer.quota.maxBytes);
   }
@@ -77,17 +83,17 @@ export function onlyEndsJobs(operations: readonly TxnOperation[], level: number)
   return level >= STRICT_QUEUES_LEVEL && others.length === 0;
 }
 
-function chargeFor(writer: Asker | null, key: string): Charge | undefined {
+function chargeFor(writer: Principal | null, key: string): Charge | undefined {
   const range = writer?.writable.rangeWith(Buffer.from(key, 'latin1'));
   return writer === null || range === undefined ? undefined : { owner: writer.owner, range };
 }
 
 /** A key counts only while the token may still write somewhere in the range through which it wrote the key. */
-function countsFor(token: Asker, charge: Charge | undefined): boolean {
+function countsFor(token: Principal, charge: Charge | undefined): boolean {
   return charge?.owner === token.owner && token.writable.meets(charge.range);
 }
 
-function sizeOf(entries: readonly (PlainEntry | null)[]): Used {
+function sizeOf(entries: readonly (PlainEntry | null)[]): TokenStorageUsage {
   const present = entries.filter((entry) => entry !== null);
   const bytes = present.reduce((sum, { key, value }) => sum + key.length + value.length, 0);
   return { keys: present.length, bytes };

@@ -4,15 +4,15 @@
  * replicas apply it identically.
  */
 import {
-  type Asker,
-  askerOf,
+  type Principal,
+  principalOf,
   type Command,
   type ErrorCode,
   hasSecret,
   IDENTITY_LEVEL,
-  type MoreRights,
+  type ExtendedRights,
   needsOfCommand,
-  NO_MORE,
+  NO_EXTENDED_RIGHTS,
   NO_QUOTA,
   OWN_TOKEN,
   type Owners,
@@ -33,7 +33,7 @@ interface PlainToken extends Token {
   rights: TokenRights;
   readonly identity: number;
   endsAtMs: number;
-  more: MoreRights;
+  more: ExtendedRights;
   password: Password | null;
   quota: Quota;
 }
@@ -55,25 +55,25 @@ export class PlainRights {
 
   constructor(private readonly owners: Owners) {}
 
-  askerOf(id: TokenId, wallMs: number): Asker | null {
-    if (id === OWN_TOKEN) return askerOf({ name: '', rights: ADMIN });
+  askerOf(id: TokenId, wallMs: number): Principal | null {
+    if (id === OWN_TOKEN) return principalOf({ name: '', rights: ADMIN });
     const token = [...this.tokens.values()].find((each) => each.id === id || each.password?.login === id);
     if (token === undefined) return null;
     const { endsMs } = token.rights;
     const hasEnded = token.endsAtMs > 0 ? token.endsAtMs <= this.clusterMs : endsMs > 0 && endsMs <= wallMs;
-    return hasEnded ? null : this.askerFor(token);
+    return hasEnded ? null : this.principalFor(token);
   }
 
   /** The principal for the token with this name, even if the token has expired. */
-  askerNamed(name: string): Asker | null {
+  askerNamed(name: string): Principal | null {
     const token = this.tokens.get(name);
-    return token === undefined ? null : this.askerFor(token);
+    return token === undefined ? null : this.principalFor(token);
   }
 
-  private askerFor(token: PlainToken): Asker {
+  private principalFor(token: PlainToken): Principal {
     const { ranges, roles } = token.more;
     const all = [...ranges, ...roles.flatMap((role) => this.roles.get(role) ?? [])];
-    return askerOf({ ...token, rights: { ...token.rights, admin: isAdmin(token) }, ranges: all });
+    return principalOf({ ...token, rights: { ...token.rights, admin: isAdmin(token) }, ranges: all });
   }
 
   /** From IDENTITY_LEVEL on, tokens expire by cluster time. */
@@ -89,11 +89,11 @@ export class PlainRights {
   /** The owner id under which the named token holds its sessions. */
   ownerNamed(name: string): string | undefined {
     const token = this.tokens.get(name);
-    return token && askerOf(token).owner;
+    return token && principalOf(token).owner;
   }
 
   /** Returns null if the command is authorized. */
-  refusalOf(command: Command, asker: Asker | null, level: number): ErrorCode | null {
+  refusalOf(command: Command, asker: Principal | null, level: number): ErrorCode | null {
     return this.enabled
       ? (refusalOf(needsOfCommand(command), asker, this.owners, level)?.code ?? null)
       : null;
@@ -111,7 +111,7 @@ export class PlainRights {
         createdMs,
         identity,
         endsAtMs: 0,
-        more: NO_MORE,
+        more: NO_EXTENDED_RIGHTS,
         password: null,
         quota: NO_QUOTA,
       };
@@ -124,7 +124,7 @@ export class PlainRights {
         if (this.lacksRole(command.more)) return 'KVD_NOT_FOUND';
         return this.put({
           ...make(command.name, command.token, command.rights),
-          more: command.more ?? NO_MORE,
+          more: command.more ?? NO_EXTENDED_RIGHTS,
           password: command.password ?? null,
           quota: withUpdate(NO_QUOTA, command.quota),
         });
@@ -135,7 +135,7 @@ export class PlainRights {
       case 'token-update': {
         const token = this.tokens.get(command.name);
         if (token === undefined) return 'KVD_NOT_FOUND';
-        const { more = NO_MORE } = command;
+        const { more = NO_EXTENDED_RIGHTS } = command;
         if (this.lacksRole(more)) return 'KVD_NOT_FOUND';
         const { admin, grants, endsMs, rate } = command.rights;
         const rights = {
@@ -144,7 +144,7 @@ export class PlainRights {
           endsMs: endsMs ?? token.rights.endsMs,
           rate: rate ?? token.rights.rate,
         };
-        if (this.isNeeded(token, { ...token, rights, more })) return 'KVD_CONDITION_FALSE';
+        if (this.wouldLockOutAdmins(token, { ...token, rights, more })) return 'KVD_CONDITION_FALSE';
         token.rights = rights;
         token.more = more;
         token.quota = withUpdate(token.quota, command.quota);
@@ -179,7 +179,7 @@ export class PlainRights {
         const token = this.tokens.get(command.name);
         if (token === undefined) return 'KVD_NOT_FOUND';
         const changed = { ...token, password: command.password };
-        return this.isNeeded(token, changed) ? 'KVD_CONDITION_FALSE' : this.put(changed);
+        return this.wouldLockOutAdmins(token, changed) ? 'KVD_CONDITION_FALSE' : this.put(changed);
       }
       case 'token-role':
         return this.giveRole(command.name, command.role, command.given);
@@ -209,7 +209,7 @@ export class PlainRights {
     }
   }
 
-  private lacksRole({ roles }: MoreRights = NO_MORE): boolean {
+  private lacksRole({ roles }: ExtendedRights = NO_EXTENDED_RIGHTS): boolean {
     return roles.some((role) => !isBuiltIn(role) && !this.roles.has(role));
   }
 
@@ -220,7 +220,7 @@ export class PlainRights {
     if (!given && !token.more.roles.includes(role)) return 'KVD_NOT_FOUND';
     const others = withoutRole(token.more, role);
     const more = given ? { ...others, roles: [...others.roles, role] } : others;
-    if (this.isNeeded(token, { ...token, more })) return 'KVD_CONDITION_FALSE';
+    if (this.wouldLockOutAdmins(token, { ...token, more })) return 'KVD_CONDITION_FALSE';
     token.more = more;
     return null;
   }
@@ -235,13 +235,13 @@ export class PlainRights {
   private revoke(name: string): ErrorCode | null {
     const token = this.tokens.get(name);
     if (token === undefined) return 'KVD_NOT_FOUND';
-    if (this.isNeeded(token, null)) return 'KVD_CONDITION_FALSE';
+    if (this.wouldLockOutAdmins(token, null)) return 'KVD_CONDITION_FALSE';
     this.tokens.delete(name);
     return null;
   }
 
   /** True if the change would leave no admin token as strong as this one. */
-  private isNeeded(token: PlainToken, after: PlainToken | null): boolean {
+  private wouldLockOutAdmins(token: PlainToken, after: PlainToken | null): boolean {
     const others = [...this.tokens.values()].filter(({ name }) => name !== token.name);
     const left = [...others, ...(after === null ? [] : [after])].map(strengthOf);
     return this.enabled && Math.max(0, ...left) < strengthOf(token);
@@ -263,7 +263,7 @@ function strengthOf(token: PlainToken): number {
   return hasSecret(token) || token.password !== null ? 2 : 1;
 }
 
-function withoutRole({ ranges, roles }: MoreRights, role: string): MoreRights {
+function withoutRole({ ranges, roles }: ExtendedRights, role: string): ExtendedRights {
   return { ranges, roles: roles.filter((each) => each !== role) };
 }
 

@@ -32,7 +32,7 @@ export interface PlainTxn {
 }
 
 /** The context that a transaction needs besides the keys. */
-export interface PlainCall {
+export interface PlainTxnContext {
   readonly isLease: (lease: number) => boolean;
   readonly lastNumber: (prefix: string) => number;
   readonly position: number;
@@ -43,7 +43,7 @@ export interface PlainCall {
 
 interface Branch {
   readonly versions: Versions;
-  readonly call: PlainCall;
+  readonly call: PlainTxnContext;
   readonly changed: Map<string, PlainEntry | null>;
   readonly numbers: Map<string, number>;
   readonly added: Map<string, string>;
@@ -54,7 +54,7 @@ interface Branch {
 export function plainTxn(
   versions: Versions,
   { compares, ranges = [], success, failure }: TxnCommand,
-  call: PlainCall,
+  call: PlainTxnContext,
 ): PlainTxn | ErrorCode {
   const succeeded =
     compares.every((compare) => isTrue(versions.get(text(compare.key)), compare)) &&
@@ -83,7 +83,7 @@ export function text(bytes: Uint8Array): string {
 }
 
 /** The key range that a read or a watch requests, or null if it requests no keys. */
-export function keysAsked(request: Request | WatchRequest): PlainRange | null {
+export function requestedRange(request: Request | WatchRequest): PlainRange | null {
   if ('key' in request) return rangeOf(rangeOfKey(request.key));
   return 'to' in request ? rangeOf(request) : null;
 }

@@ -5,7 +5,7 @@
  */
 import type { Configuration, ConfigurationAt } from '@kvd/paxos';
 import {
-  type Asker,
+  type Principal,
   type Command,
   type CommandResult,
   decodeCommand,
@@ -25,17 +25,17 @@ import {
   type RevisionNote,
   type ScheduleTime,
   SESSION_TTL_MS,
-  splitAsked,
+  splitToken,
   STRICT_QUEUES_LEVEL,
   type TxnOperation,
-  type Used,
+  type TokenStorageUsage,
 } from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
 import { PlainRights } from './plain-rights.js';
 import { PlainQueues } from './plain-jobs.js';
 import { type Charge, onlyEndsJobs, PlainQuotas } from './plain-quotas.js';
 import { scheduleOperations } from './plain-schedules.js';
-import { type PlainCall, type PlainTxn, plainTxn, putEntry, rangeOf, text } from './plain-txn.js';
+import { type PlainTxnContext, type PlainTxn, plainTxn, putEntry, rangeOf, text } from './plain-txn.js';
 import { type PlainEvent, type PlainRange, Versions } from './versions.js';
 
 /** Session activity is recorded only if the last recorded activity is at least this old. */
@@ -72,7 +72,7 @@ interface Caller {
   /** The owner id of the requesting token's sessions, leases and keys. */
   readonly owner: string;
   /** The token that is charged for the keys that the command writes, or null for none. */
-  readonly writer: Asker | null;
+  readonly writer: Principal | null;
   /** The cluster version of the slot. */
   readonly level: number;
   readonly isAdmin: boolean;
@@ -115,12 +115,14 @@ export class Reference {
 
   /** The compact revision for this range: older revisions of its keys cannot be read. */
   compactRevisionOf({ from, to }: PlainRange): number {
-    const isOfPrograms = from < 'kvd0' && (to === '' || to > 'kvd/');
-    return isOfPrograms ? Math.max(this.compactRevision, this.programsCompactRevision) : this.compactRevision;
+    const includesSystemKeys = from < 'kvd0' && (to === '' || to > 'kvd/');
+    return includesSystemKeys
+      ? Math.max(this.compactRevision, this.programsCompactRevision)
+      : this.compactRevision;
   }
 
   /** The quota usage of the token with this name, or null if there is no such token. */
-  usedBy(name: string): Used | null {
+  usedBy(name: string): TokenStorageUsage | null {
     const token = this.rights.askerNamed(name);
     return token && this.quotas.usedBy(token);
   }
@@ -150,7 +152,7 @@ export class Reference {
     let ranges = 0;
     return commands.map((bytes, index) => {
       if (levelOfCommand(bytes) > level) return error('KVD_LEVEL_TOO_LOW');
-      const { token, command: inner } = splitAsked(bytes);
+      const { token, command: inner } = splitToken(bytes);
       const command = decodeCommand(inner);
       const own = rangesIn(command);
       ranges += own;
@@ -356,7 +358,7 @@ export class Reference {
     }
   }
 
-  private txnCall({ position, wallMs, level }: Caller): PlainCall {
+  private txnCall({ position, wallMs, level }: Caller): PlainTxnContext {
     return {
       isLease: (lease) => this.leases.has(lease),
       lastNumber: (prefix) => this.numbers.get(prefix) ?? 0,
@@ -377,7 +379,7 @@ export class Reference {
   private commit(
     events: readonly PlainEvent[],
     note: RevisionNote,
-    writer: Asker | null = null,
+    writer: Principal | null = null,
     added?: PlainTxn['added'],
   ): number {
     if (events.length === 0) return this.revision;
@@ -425,8 +427,8 @@ export class Reference {
       (kind) => `kvd/queue/${time.queue}/${kind}/${time.id}`,
     );
     const charges = [quotas.chargeOf(schedule), quotas.chargeOf(data)].filter((each) => each !== undefined);
-    const tokenOf = ({ owner }: Charge): Asker | null => this.rights.askerNamed(nameOfOwner(owner));
-    const hasQuota = (token: Asker | null): boolean =>
+    const tokenOf = ({ owner }: Charge): Principal | null => this.rights.askerNamed(nameOfOwner(owner));
+    const hasQuota = (token: Principal | null): boolean =>
       token !== null && token.quota.maxKeys + token.quota.maxBytes > 0;
     const charge = charges.find((each) => hasQuota(tokenOf(each))) ?? charges[0];
     const chargeOf = (key: string): Charge | undefined => (key === schedule ? quotas.chargeOf(key) : charge);
@@ -489,19 +491,19 @@ export class Reference {
 
   private outcome(id: number, sequence: number): CommandResult {
     const session = this.sessions.get(id);
-    if (session === undefined) return became({ status: 'forgotten' });
+    if (session === undefined) return outcomeResult({ status: 'forgotten' });
     const known = session.results.get(sequence);
-    if (known !== undefined) return whatBecame(known);
-    if (sequence < session.lowest) return became({ status: 'answered' });
+    if (known !== undefined) return outcomeOfResult(known);
+    if (sequence < session.lowest) return outcomeResult({ status: 'answered' });
     session.results.set(sequence, error('KVD_FENCED'));
-    return became({ status: 'never' });
+    return outcomeResult({ status: 'never' });
   }
 
   private keyedOutcome(key: string): CommandResult {
     const kept = this.kept.get(key);
-    if (kept !== undefined) return whatBecame(kept.result);
+    if (kept !== undefined) return outcomeOfResult(kept.result);
     this.kept.set(key, { createdMs: this.clusterMs, command: null, result: error('KVD_FENCED') });
-    return became({ status: 'never' });
+    return outcomeResult({ status: 'never' });
   }
 }
 
@@ -542,11 +544,11 @@ function error(code: ErrorCode): CommandResult {
   return { type: 'error', code, message: '' };
 }
 
-function became(outcome: OperationOutcome): CommandResult {
+function outcomeResult(outcome: OperationOutcome): CommandResult {
   return { type: 'outcome', outcome };
 }
 
-function whatBecame(result: CommandResult): CommandResult {
+function outcomeOfResult(result: CommandResult): CommandResult {
   const fenced = result.type === 'error' && result.code === 'KVD_FENCED';
-  return became(fenced ? { status: 'never' } : { status: 'applied', result });
+  return outcomeResult(fenced ? { status: 'never' } : { status: 'applied', result });
 }

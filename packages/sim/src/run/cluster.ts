@@ -1,19 +1,19 @@
 /** The machines and invariant checkers of a run, as seen by faults, clients and scenarios. */
 import type { ReplicaId } from '@kvd/paxos';
-import type { Told } from '../judges/told.js';
+import type { MonotonicReadChecker } from '../judges/monotonic-reads.js';
 import type { Host } from '../machine/host.js';
-import type { Surroundings } from '../machine/surroundings.js';
+import type { MachineContext } from '../machine/machine-context.js';
 import type { Target } from '../plan/plan.js';
 import type { Reference } from '../reference/reference.js';
 
-export interface Cluster extends Surroundings {
+export interface Cluster extends MachineContext {
   /** The machines that the plan refers to by id. Replica N is at index N - 1; spares come last. */
   readonly hosts: readonly Host[];
   readonly founders: readonly Host[];
   /** The hosts, followed by their duplicate incarnations. */
   readonly machines: readonly Host[];
   readonly reference: Reference;
-  readonly told: Told;
+  readonly told: MonotonicReadChecker;
   /** Each time a replica became leader, in order. */
   readonly leaderships: readonly { readonly atMs: number; readonly id: ReplicaId }[];
   /** True if the scenario loses more disks than the membership tolerates. */

@@ -8,7 +8,7 @@ import type { Recording } from './recording.js';
 
 const LINES_MAX = 2_000_000;
 
-export class Journal {
+export class RunJournal {
   readonly lines: string[] = [];
   private low = 0;
   private high = 0;

@@ -20,12 +20,12 @@ interface SentMessage extends JsonFields {
 }
 
 /** The messages in each in-flight frame, by receiver. The same bytes may be sent to several receivers. */
-type Sent = WeakMap<Uint8Array, Map<number, readonly SentMessage[]>>;
+type InFlightFrames = WeakMap<Uint8Array, Map<number, readonly SentMessage[]>>;
 
 export class Recording {
   #events: JsonFields[] = [];
   #leftOut = 0;
-  readonly #sent: Sent = new WeakMap();
+  readonly #sent: InFlightFrames = new WeakMap();
 
   constructor(private readonly clock: VirtualClock) {}
 
@@ -58,9 +58,9 @@ export class Recording {
     const messages: SentMessage[] = [];
     decodePeerFrame(frame, ({ message }) => {
       const at = this.#nowMs;
-      const told: SentMessage = { at, type: 'message', from, to, ...summaryOf(message), arrives: null };
-      messages.push(told);
-      this.#add(told);
+      const sent: SentMessage = { at, type: 'message', from, to, ...summaryOf(message), arrives: null };
+      messages.push(sent);
+      this.#add(sent);
     });
     this.#put(frame, machine, messages);
   }

@@ -7,22 +7,22 @@ import { levelOf, type ReplicaId } from '@kvd/paxos';
 import { DirectoryError, StoreError } from '@kvd/store';
 import { DiskBudget } from '../faults/disk-budget.js';
 import { FaultInjector } from '../faults/injector.js';
-import { judgeBounds } from '../judges/bounds.js';
-import { Census } from '../judges/census.js';
+import { checkBounds } from '../judges/bounds.js';
+import { ConvergenceCheck } from '../judges/convergence.js';
 import { History } from '../judges/history.js';
 import { Ledger } from '../judges/ledger.js';
-import { Rollbacks } from '../judges/rollbacks.js';
-import { States } from '../judges/states.js';
-import { Told } from '../judges/told.js';
-import { judgeRun } from '../judges/verdict.js';
+import { RollbackChecker } from '../judges/rollbacks.js';
+import { StateChecker } from '../judges/states.js';
+import { MonotonicReadChecker } from '../judges/monotonic-reads.js';
+import { checkRun } from '../judges/verdict.js';
 import { asViolation, liveness, safety, type Violation } from '../judges/violation.js';
-import { Votes } from '../judges/votes.js';
+import { ProtocolChecker } from '../judges/votes.js';
 import { type Founding, foundingOf } from '../machine/founding.js';
 import { Host } from '../machine/host.js';
 import { Connections } from '../network/connections.js';
 import { Network } from '../network/network.js';
-import type { Station } from '../network/station.js';
-import type { Parts } from '../parts.js';
+import type { NetworkNode } from '../network/network-node.js';
+import type { ReplicaOverrides } from '../overrides.js';
 import type { ClientPlan, Operation, Plan } from '../plan/plan.js';
 import { Reference } from '../reference/reference.js';
 import { scenarioNamed } from '../scenarios/index.js';
@@ -32,7 +32,7 @@ import { Operator } from '../workload/operator.js';
 import { PROBE_CLIENT, probeClient, probeOf } from '../workload/probe.js';
 import { createWatchers, type SimWatcher, watchForAWhile } from '../workload/watcher.js';
 import { VirtualClock } from './clock.js';
-import { Journal } from './journal.js';
+import { RunJournal } from './journal.js';
 import type { Outcome } from './outcome.js';
 import { Random, times } from './random.js';
 import { Recording } from './recording.js';
@@ -42,16 +42,16 @@ const BOUNDS_EVERY_MS = 500;
  * The final liveness probe waits for a membership change in progress, but for at most this fraction of the remaining
  * time.
  */
-const PATIENCE = 0.4;
-const PATIENCE_EVERY_MS = 200;
+const PROBE_WAIT_FRACTION = 0.4;
+const PROBE_POLL_MS = 200;
 const TWIN_NUMBERS = 100;
 /** The minimum duration of a run, however early the clients finish. */
-const LASTS_MS = 30_000;
+const RUN_MS_MIN = 30_000;
 /** Several times the number of events in the busiest runs. A run that exceeds this is in an endless loop. */
 const EVENTS_MAX = 3_000_000;
 
 export interface RunOptions {
-  readonly parts?: Parts;
+  readonly parts?: ReplicaOverrides;
   /** Also collect the human-readable trace. */
   readonly trace?: boolean;
   /** Record the run for playback in the console. */
@@ -64,19 +64,19 @@ export function simulate(plan: Plan, options: RunOptions = {}): Promise<Outcome>
 }
 
 export class World {
-  readonly parts: Parts;
+  readonly parts: ReplicaOverrides;
   readonly clock = new VirtualClock();
   readonly random: Random;
-  readonly journal: Journal;
+  readonly journal: RunJournal;
   readonly network: Network;
   /** The machines that the plan refers to by id. Replica N is at index N - 1; spares come last. */
   readonly hosts: readonly Host[];
   /** All machines, including duplicate incarnations. */
   readonly machines: Host[];
-  readonly votes: Votes;
-  readonly states: States;
-  readonly told: Told;
-  readonly rollbacks: Rollbacks;
+  readonly votes: ProtocolChecker;
+  readonly states: StateChecker;
+  readonly told: MonotonicReadChecker;
+  readonly rollbacks: RollbackChecker;
   readonly history: History;
   readonly reference: Reference;
   readonly ledger: Ledger;
@@ -84,7 +84,7 @@ export class World {
   readonly scenario: Scenario | undefined;
   readonly faults: FaultInjector;
   readonly budget = new DiskBudget(this);
-  readonly census = new Census(this);
+  readonly census = new ConvergenceCheck(this);
   readonly operator: Operator;
   readonly connections: Connections;
   /** Each time a replica became leader, in order. */
@@ -104,18 +104,18 @@ export class World {
     this.parts = parts;
     const { clock } = this;
     this.random = new Random(plan.seed, 'world');
-    this.votes = new Votes(plan.witnesses);
-    this.rollbacks = new Rollbacks(plan.faults.some(({ kind }) => kind === 'roll-back'));
-    this.journal = new Journal(clock, trace, records ? new Recording(clock) : null);
+    this.votes = new ProtocolChecker(plan.witnesses);
+    this.rollbacks = new RollbackChecker(plan.faults.some(({ kind }) => kind === 'roll-back'));
+    this.journal = new RunJournal(clock, trace, records ? new Recording(clock) : null);
     const fastest = Math.max(...plan.drift, plan.spares > 0 ? 1 : 0);
     this.reference = new Reference((lease) => this.ledger.onExpired(lease));
-    this.states = new States(() => clock.nowMs, fastest, this.reference);
+    this.states = new StateChecker(() => clock.nowMs, fastest, this.reference);
     const time = { nowMs: () => clock.nowMs, fastest, tickMs: plan.tickMs };
     const weathers = [
       plan.weather,
       ...plan.faults.flatMap((fault) => (fault.kind === 'storm' ? fault.weather : [])),
     ];
-    this.told = new Told(this.states, {
+    this.told = new MonotonicReadChecker(this.states, {
       ...time,
       isOld: () => this.lowestLevel < PROMPT_LEVEL,
       isInOrder: !plan.lateFrames && weathers.every(({ reordering }) => reordering === 0),
@@ -164,7 +164,7 @@ export class World {
       await new Promise((resolve) => setImmediate(resolve));
       this.network.flush();
     }
-    if (this.violation === null) this.guard(() => judgeRun(this));
+    if (this.violation === null) this.guard(() => checkRun(this));
     this.parts.restore?.();
     return this.outcome();
   }
@@ -217,7 +217,7 @@ export class World {
     this.leaderships.push({ atMs: this.clock.nowMs, id });
   }
 
-  onDown(host: Station): void {
+  onDown(host: NetworkNode): void {
     this.network.stationDown(host);
     this.connections.onDown(host);
     for (const client of [...this.clients, ...this.probes])
@@ -228,7 +228,7 @@ export class World {
    * Called when a process refuses to start. This is expected if its disk cannot be read, and in scenarios where it has
    * another replica's directory.
    */
-  onRefused(host: Station, error: unknown): void {
+  onRefused(host: NetworkNode, error: unknown): void {
     if (error instanceof StoreError && error.kind !== 'damaged') return;
     this.refusals.push(String(error));
     if (error instanceof DirectoryError && this.faults.expectsRefusal(host)) return;
@@ -263,9 +263,10 @@ export class World {
   private probe(): void {
     const { census, clock, plan } = this;
     const { nowMs: atMs } = clock;
-    const patientMs = plan.calmMs + plan.graceMs + PATIENCE * (plan.endMs - plan.calmMs - plan.graceMs);
-    if (census.unsettled !== '' && atMs < patientMs) {
-      clock.after(PATIENCE_EVERY_MS, () => this.probe());
+    const waitUntilMs =
+      plan.calmMs + plan.graceMs + PROBE_WAIT_FRACTION * (plan.endMs - plan.calmMs - plan.graceMs);
+    if (census.unsettled !== '' && atMs < waitUntilMs) {
+      clock.after(PROBE_POLL_MS, () => this.probe());
       return;
     }
     this.journal.say('probe', () => 'asks every member for a write and a read');
@@ -284,7 +285,7 @@ export class World {
    */
   private get isOver(): boolean {
     if (
-      this.clock.nowMs < LASTS_MS ||
+      this.clock.nowMs < RUN_MS_MIN ||
       this.probes.length === 0 ||
       !this.probes.every((client) => client.isDone)
     )
@@ -338,7 +339,7 @@ export class World {
   }
 
   private checkBounds(): void {
-    for (const { replica, id } of this.machines) if (replica !== null) judgeBounds(replica, id);
+    for (const { replica, id } of this.machines) if (replica !== null) checkBounds(replica, id);
     this.clock.after(BOUNDS_EVERY_MS, () => this.checkBounds());
   }
 

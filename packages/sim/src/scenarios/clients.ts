@@ -4,14 +4,22 @@ import { lateFollower } from '../plan/generate-faults.js';
 import { drawWriters } from '../plan/generate-operations.js';
 import type { Fault } from '../plan/plan.js';
 import { Random, times } from '../run/random.js';
-import { clientsWith, crashes, type Draw, firstThree, often, type Scenario, together } from './scenario.js';
+import {
+  clientsWith,
+  crashes,
+  type FaultGenerator,
+  firstThree,
+  often,
+  type Scenario,
+  together,
+} from './scenario.js';
 
-const LIVES_OF_TOKENS = 20;
+const TOKEN_LIFECYCLES = 20;
 
 /** In `leaders-take-turns`: nothing is written before this time. */
 const IDLE_UNTIL_MS = 13_000;
 
-const oneComesLate: Draw = (dice) => lateFollower(dice, dice.between(3000, 9000));
+const laggingFollower: FaultGenerator = (dice) => lateFollower(dice, dice.between(3000, 9000));
 
 export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
   {
@@ -57,8 +65,8 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     title: 'tokens are made, used and revoked while leaders die: a revoked token does nothing more',
     shape: ({ clients, calmMs }) => ({
       guarded: true,
-      operations: times(LIVES_OF_TOKENS, (i) => ({
-        atMs: (calmMs * (i + 1)) / (LIVES_OF_TOKENS + 1),
+      operations: times(TOKEN_LIFECYCLES, (i) => ({
+        atMs: (calmMs * (i + 1)) / (TOKEN_LIFECYCLES + 1),
         client: i % clients.length,
         kind: 'rights',
         key: 0,
@@ -68,7 +76,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     }),
     faults: together(
       crashes('some', 'send'),
-      oneComesLate,
+      laggingFollower,
       often(2, 6, (dice) =>
         dice.pick([
           { kind: 'pause', replica: 'leader', forMs: dice.elections(0.5, 3) },
@@ -87,7 +95,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
       snapshotSlots: 4,
       operations: drawWriters('tenant', new Random(plan.seed, 'tenants'), plan, 6),
     }),
-    faults: together(firstThree(crashes('some', 'send')), oneComesLate),
+    faults: together(firstThree(crashes('some', 'send')), laggingFollower),
   },
   {
     name: 'odd-values',
@@ -99,7 +107,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
       snapshotSlots: 4,
       operations: drawWriters('odd-writer', new Random(plan.seed, 'odd writers'), plan, 6),
     }),
-    faults: together(firstThree(crashes('some', 'send')), oneComesLate),
+    faults: together(firstThree(crashes('some', 'send')), laggingFollower),
   },
   {
     name: 'data-model',
@@ -109,7 +117,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     shape: () => ({ alpha: 2, snapshotSlots: 4 }),
     faults: together(
       firstThree(crashes('some', 'send')),
-      oneComesLate,
+      laggingFollower,
       often(2, 6, (dice) => {
         const replica = dice.anybody();
         const forMs = dice.elections(0.3, 3);

@@ -1,15 +1,15 @@
 /** Scenarios with process crashes and lagging replicas. */
 import { LEVEL } from '@kvd/protocol';
 import { liveness } from '../judges/violation.js';
-import { crash, cutOff } from '../plan/dice.js';
-import { hiccups } from '../plan/generate-faults.js';
+import { crash, cutOff } from '../plan/fault-random.js';
+import { rapidRestarts } from '../plan/generate-faults.js';
 import { times } from '../run/random.js';
 import {
   at,
   clientsWith,
   crashes,
   every,
-  MILD,
+  GOOD_NETWORK,
   often,
   type Scenario,
   shortLogs,
@@ -45,7 +45,7 @@ export const CRASHES: readonly Scenario[] = [
     name: 'crash-under-load',
     title: 'processes die between apply and flush, under load',
     replicasMin: 1,
-    shape: () => ({ syncMs: 8, weather: MILD, alpha: 2, snapshotSlots: 4 }),
+    shape: () => ({ syncMs: 8, weather: GOOD_NETWORK, alpha: 2, snapshotSlots: 4 }),
     faults: together(
       crashes('some', 'write'),
       often(1, 4, () => ({ kind: 'crash-all', downMs: 1, writes: 'some' })),
@@ -56,7 +56,7 @@ export const CRASHES: readonly Scenario[] = [
     title: 'replicas restart faster than anybody notices',
     replicasMin: 2,
     shape: ({ weather }) => ({ weather: { ...weather, delayMs: 5, jitterMs: 20 } }),
-    faults: every(2200, 8, (dice, atMs) => hiccups(dice, atMs + dice.between(0, 1000))),
+    faults: every(2200, 8, (dice, atMs) => rapidRestarts(dice, atMs + dice.between(0, 1000))),
   },
   {
     name: 'rolling-restart',

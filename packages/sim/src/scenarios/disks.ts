@@ -1,6 +1,6 @@
 /** Scenarios with disks that are full, slow, damaged, swapped or wiped. */
 import { safety } from '../judges/violation.js';
-import { crash, cutOff, wipe } from '../plan/dice.js';
+import { crash, cutOff, wipe } from '../plan/fault-random.js';
 import type { Fault } from '../plan/plan.js';
 import {
   apart,
@@ -15,7 +15,7 @@ import {
 } from './scenario.js';
 
 /** Fails unless the replica whose directory was rolled back has given up its identity, and votes with a new one. */
-function expectNoticed(run: EndedRun): void {
+function expectRollbackDetected(run: EndedRun): void {
   expectReadmitted(run);
   run.rollbacks.judge(run.machines.map(({ identity }) => identity));
 }
@@ -114,7 +114,7 @@ export const DISKS: readonly Scenario[] = [
       downMs: dice.elections(0.1, 3),
       atMs: dice.between(4000, 12_000),
     }),
-    expect: expectNoticed,
+    expect: expectRollbackDetected,
   },
   {
     name: 'rolled-back-without-leader',
@@ -130,7 +130,7 @@ export const DISKS: readonly Scenario[] = [
       ];
     },
     expect: (run) => {
-      expectNoticed(run);
+      expectRollbackDetected(run);
       if (!run.rollbacks.wasNoticeable)
         throw safety('S5', 'no follower had heard of what the leader knew was written');
     },

@@ -3,7 +3,7 @@
  * specifies the faults to inject, with times and targets drawn from the seed, and what must hold at the end in addition
  * to the invariants of every run. The cluster and the clients are generated as for any other seed.
  */
-import { Dice, inOrder } from '../plan/dice.js';
+import { FaultRandom, inOrder } from '../plan/fault-random.js';
 import { drawShape, randomPlan } from '../plan/generate.js';
 import { drawOperations } from '../plan/generate-operations.js';
 import type { Plan } from '../plan/plan.js';
@@ -51,7 +51,7 @@ export function planOf(seed: number, replicas: number | null, name: string | nul
     operations: [],
   };
   const plan = { ...drawn, ...shape?.(drawn) };
-  const faults = inOrder([scenario.faults(new Dice(random.seed(), 'faults', plan), plan)].flat());
+  const faults = inOrder([scenario.faults(new FaultRandom(random.seed(), 'faults', plan), plan)].flat());
   const operations = inOrder([...drawOperations(random, plan, faults, data), ...plan.operations]);
   return {
     ...plan,

@@ -1,13 +1,13 @@
 /** Scenarios with membership changes: members that join, leave, lose their disks and return. */
 import { liveness, safety } from '../judges/violation.js';
-import { ask, crash, cutOff, type Dice, wipe } from '../plan/dice.js';
-import type { Fault, MemberAsk, Plan } from '../plan/plan.js';
+import { ask, crash, cutOff, type FaultRandom, wipe } from '../plan/fault-random.js';
+import type { Fault, PlannedMemberChange, Plan } from '../plan/plan.js';
 import { times } from '../run/random.js';
 import {
   add,
   at,
-  type Draw,
-  type DrawAt,
+  type FaultGenerator,
+  type TimedFaultGenerator,
   type EndedRun,
   every,
   expectReadmitted,
@@ -18,7 +18,7 @@ import {
 } from './scenario.js';
 
 /** Fails unless a change of each of these types was completed, if the plan requests one. */
-function expectDone(...types: readonly MemberAsk['type'][]): (run: EndedRun) => void {
+function expectDone(...types: readonly PlannedMemberChange['type'][]): (run: EndedRun) => void {
   return ({ operator, plan }) => {
     for (const type of types) {
       const wanted = plan.faults.some((fault) => fault.kind === 'members' && fault.ask.type === type);
@@ -35,12 +35,12 @@ function withSpares(spares: number): (plan: Plan) => Partial<Plan> {
 }
 
 /** Generates faults at three points in time, early in each third of the fault phase. */
-function thrice(draw: DrawAt): Draw {
+function thrice(draw: TimedFaultGenerator): FaultGenerator {
   return at([2500, 9000, 15_500], (dice, atMs, i) => draw(dice, atMs + dice.between(0, 500), i));
 }
 
 /** The leader dies soon after `atMs`, in the middle of its work. */
-function crashOfLeader(dice: Dice, atMs: number): Fault {
+function crashOfLeader(dice: FaultRandom, atMs: number): Fault {
   return crash('leader', dice.elections(0.2, 4), dice.writes(), dice.fuse(30), atMs + dice.elections(0, 1));
 }
 

@@ -1,7 +1,7 @@
 /** Scenarios with leaders and network links that fail and recover. */
 import { liveness } from '../judges/violation.js';
-import { crash, cutOff } from '../plan/dice.js';
-import { halfTold, sleepingLeader } from '../plan/generate-faults.js';
+import { crash, cutOff } from '../plan/fault-random.js';
+import { partialBroadcast, pausedLeader } from '../plan/generate-faults.js';
 import { times } from '../run/random.js';
 import { apart, at, clientsWith, type EndedRun, kvdTiming, often, type Scenario } from './scenario.js';
 
@@ -39,7 +39,7 @@ export const NETWORKS: readonly Scenario[] = [
   {
     name: 'leader-wakes-up-alone',
     title: 'the leader is paused and wakes up cut off: no read is stale',
-    faults: at([2000, 6000, 10_000, 14_000], sleepingLeader),
+    faults: at([2000, 6000, 10_000, 14_000], pausedLeader),
   },
   {
     name: 'one-way-links',
@@ -110,6 +110,6 @@ export const NETWORKS: readonly Scenario[] = [
     name: 'read-after-election',
     title: 'a read right after an election waits until the leader has chosen a slot in its own ballot',
     shape: () => ({ inFlightSlots: 8, batchCommands: 1 }),
-    faults: at([2000, 6000, 10_000, 14_000], halfTold),
+    faults: at([2000, 6000, 10_000, 14_000], partialBroadcast),
   },
 ];

@@ -1,10 +1,15 @@
 /** Scenarios in which Paxos roles are killed and restored while other faults affect the same machines. */
-import { ask, crash, cutOff, type Dice } from '../plan/dice.js';
+import { ask, crash, cutOff, type FaultRandom } from '../plan/fault-random.js';
 import type { Fault, Target } from '../plan/plan.js';
 import { add, every, type Scenario } from './scenario.js';
 
 /** Generates a disk-full write error that ends before anything times out. */
-function noSpace(dice: Dice, replica: number, parts: readonly ('log' | 'state')[], atMs: number): Fault {
+function noSpace(
+  dice: FaultRandom,
+  replica: number,
+  parts: readonly ('log' | 'state')[],
+  atMs: number,
+): Fault {
   return {
     kind: 'write-error',
     replica,

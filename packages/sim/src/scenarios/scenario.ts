@@ -1,7 +1,15 @@
 /** The definition of a scenario, and the fault generators, plan overrides and expectations that scenarios share. */
 import { liveness } from '../judges/violation.js';
-import { ask, type Dice } from '../plan/dice.js';
-import type { ClientPlan, Fault, FaultAction, Fuse, Plan, Weather, WritesAtCrash } from '../plan/plan.js';
+import { ask, type FaultRandom } from '../plan/fault-random.js';
+import type {
+  ClientPlan,
+  Fault,
+  FaultAction,
+  CrashTrigger,
+  Plan,
+  NetworkConditions,
+  WritesAtCrash,
+} from '../plan/plan.js';
 import type { Cluster } from '../run/cluster.js';
 import { times } from '../run/random.js';
 import type { Operator } from '../workload/operator.js';
@@ -14,9 +22,9 @@ export interface EndedRun extends Cluster {
 }
 
 /** Generates one or more faults. */
-export type Draw = (dice: Dice, plan: Plan) => Fault | Fault[];
+export type FaultGenerator = (dice: FaultRandom, plan: Plan) => Fault | Fault[];
 /** Generates one or more faults for the `i`th of several points in time. */
-export type DrawAt = (dice: Dice, atMs: number, i: number) => Fault | Fault[];
+export type TimedFaultGenerator = (dice: FaultRandom, atMs: number, i: number) => Fault | Fault[];
 
 export interface Scenario {
   readonly name: string;
@@ -28,7 +36,7 @@ export interface Scenario {
   readonly shape?: (plan: Plan) => Partial<Plan>;
   /** Scales the number of operations that use the data model. Default: chosen at random. */
   readonly data?: number;
-  readonly faults: Draw;
+  readonly faults: FaultGenerator;
   /** Moves the `i`th operation to another time. */
   readonly moves?: (atMs: number, plan: Plan, i: number) => number;
   /**
@@ -41,20 +49,20 @@ export interface Scenario {
 
 // Timing of faults
 
-export function together(...draws: readonly Draw[]): Draw {
+export function together(...draws: readonly FaultGenerator[]): FaultGenerator {
   return (dice, plan) => draws.flatMap((draw) => draw(dice, plan));
 }
 
-export function firstThree(draw: Draw): Draw {
+export function firstThree(draw: FaultGenerator): FaultGenerator {
   return (dice, plan) => [draw(dice, plan)].flat().slice(0, 3);
 }
 
-export function at(moments: readonly number[], draw: DrawAt): Draw {
+export function at(moments: readonly number[], draw: TimedFaultGenerator): FaultGenerator {
   return (dice) => moments.flatMap((atMs, i) => draw(dice, atMs, i));
 }
 
 /** Generates faults `count` times, periodically, starting once the cluster is bootstrapped. */
-export function every(periodMs: number, count: number, draw: DrawAt): Draw {
+export function every(periodMs: number, count: number, draw: TimedFaultGenerator): FaultGenerator {
   return at(
     times(count, (i) => 1500 + i * periodMs),
     draw,
@@ -62,19 +70,19 @@ export function every(periodMs: number, count: number, draw: DrawAt): Draw {
 }
 
 /** Generates a fault `least` to `most` times, at random times. */
-export function often(least: number, most: number, draw: (dice: Dice) => FaultAction): Draw {
+export function often(least: number, most: number, draw: (dice: FaultRandom) => FaultAction): FaultGenerator {
   return (dice, { calmMs }) =>
     times(dice.integer(least, most), () => ({ ...draw(dice), atMs: dice.between(1500, calmMs - 1000) }));
 }
 
 /** Generates single faults, far enough apart for a failover between them. */
-export function apart(draw: (dice: Dice) => FaultAction): Draw {
+export function apart(draw: (dice: FaultRandom) => FaultAction): FaultGenerator {
   return at([4000, 9000, 14_000], (dice, atMs) => ({ ...draw(dice), atMs: atMs + dice.between(0, 500) }));
 }
 
 // Faults
 
-export function crashes(writes: WritesAtCrash, what: Fuse['what'] | null): Draw {
+export function crashes(writes: WritesAtCrash, what: CrashTrigger['what'] | null): FaultGenerator {
   return often(4, 10, (dice) => ({
     kind: 'crash',
     replica: dice.anybody(),
@@ -95,7 +103,13 @@ export function replace(atMs: number, leaves: number, replica: number): Fault {
 
 // Plan overrides
 
-export const MILD: Weather = { loss: 0, duplication: 0, reordering: 0, delayMs: 0.5, jitterMs: 1 };
+export const GOOD_NETWORK: NetworkConditions = {
+  loss: 0,
+  duplication: 0,
+  reordering: 0,
+  delayMs: 0.5,
+  jitterMs: 1,
+};
 
 export function clientsWith({ clients }: Plan, change: Partial<ClientPlan>): Partial<Plan> {
   return { clients: clients.map((client) => ({ ...client, ...change })) };
@@ -113,7 +127,7 @@ export function kvdTiming(plan: Plan): Partial<Plan> {
     heartbeatMs: 60,
     electionTimeoutMs: 400,
     drift: plan.drift.map(() => 1),
-    weather: MILD,
+    weather: GOOD_NETWORK,
     syncMs: 0.5,
     ...clientsWith(plan, { attemptMs: 200, deadlineMs: 6000, loyalty: 0, slowMs: 0 }),
   };

@@ -2,7 +2,7 @@
  * Scenarios with witnesses. Two data replicas and a third replica that only votes survive the loss of any one of the
  * three.
  */
-import { crash, cutOff, type Dice, wipe } from '../plan/dice.js';
+import { crash, cutOff, type FaultRandom, wipe } from '../plan/fault-random.js';
 import type { Plan } from '../plan/plan.js';
 import { times } from '../run/random.js';
 import { add, at, expectReadmitted, replace, type Scenario, shortLogs, together } from './scenario.js';
@@ -13,7 +13,7 @@ function withWitnesses({ replicas, seed }: Plan): Partial<Plan> {
   return { witnesses, ...shortLogs(), snapshotSlots: seed % 4 === 0 ? 16 : 1 };
 }
 
-function dataReplica(dice: Dice): number {
+function dataReplica(dice: FaultRandom): number {
   return dice.integer(1, dice.plan.replicas - dice.plan.witnesses.length);
 }
 

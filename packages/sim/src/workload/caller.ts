@@ -9,14 +9,14 @@ import type { ClientPlan } from '../plan/plan.js';
  * Called when a call completes. `refused` means that the response was one of the errors that the caller accepts;
  * `response` contains it. `sentMs` is the send time of the attempt that received the response.
  */
-export type End = (
+export type CallCallback = (
   outcome: 'ok' | 'refused' | 'failed' | 'unknown',
   response: Response | null,
   sentMs: number,
 ) => void;
 
 /** A sequence number in a session. */
-export interface Numbered {
+export interface SequenceReservation {
   readonly origin: Origin;
   /** Signals that the response is no longer awaited. */
   readonly settle: () => void;
@@ -30,11 +30,11 @@ export interface Caller {
   readonly ledger: Ledger;
   /** True if the client starts no new operations. */
   readonly isRetired: boolean;
-  number(): Numbered;
+  number(): SequenceReservation;
   /** @param token a token to use instead of the client's own */
   read(
     request: Exclude<Request, { type: 'mutate' }>,
-    end: End,
+    end: CallCallback,
     accepts?: readonly ErrorCode[],
     token?: TokenId,
   ): void;
@@ -47,6 +47,6 @@ export interface Caller {
       readonly accepts?: readonly ErrorCode[];
       readonly token?: TokenId;
     },
-    end: End,
+    end: CallCallback,
   ): void;
 }

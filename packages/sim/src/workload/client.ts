@@ -18,12 +18,12 @@ import {
   ERRORS,
   KEEP_ALIVE_MS,
   KvdError,
-  type Line,
+  type SenderLink,
   NO_ORIGIN,
   Operation as Sent,
   operationId,
   peekCommand,
-  type Place,
+  type SequenceNumber,
   type Request,
   type Response,
   type Revision,
@@ -34,14 +34,14 @@ import {
 } from '@kvd/protocol';
 import type { VirtualClock } from '../run/clock.js';
 import type { History } from '../judges/history.js';
-import { isJudgedRead } from '../judges/answers.js';
+import { isCheckedRead } from '../judges/responses.js';
 import type { Ledger } from '../judges/ledger.js';
 import type { ClientPlan, Operation } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 import { safety } from '../judges/violation.js';
-import type { Caller, End, Numbered } from './caller.js';
+import type { Caller, CallCallback, SequenceReservation } from './caller.js';
 import { drawFollowUp } from './follow-up.js';
-import { REFUSALS } from './past.js';
+import { REFUSALS } from './historical-reads.js';
 import { perform } from './perform.js';
 
 /** Carries a client's requests to the replicas, and their responses back. */
@@ -57,7 +57,7 @@ export interface ClientNetwork {
 }
 
 /** A connection to one replica. */
-interface SimLine extends Line {
+interface SimConnection extends SenderLink {
   readonly to: ReplicaId;
 }
 
@@ -77,7 +77,7 @@ interface Call {
 }
 
 /** The probability that a client switches to another replica after a successful response. */
-const RESTLESS = 0.03;
+const SWITCH_PROBABILITY = 0.03;
 /** Limits so high that they never hold back an operation. */
 const BOUNDS = { inFlightMax: 1e6, inFlightBytesMax: 1e12, queueMax: 1e6, queueBytesMax: 1e12 };
 const NOBODY_LISTENS = errorResponse('KVD_UNAVAILABLE', 'nobody listens');
@@ -85,22 +85,22 @@ const SESSION_DEADLINE_MS = 600_000;
 /** The options for the Sender's internal requests. A session keep-alive may arrive late. */
 const OWN_CALL: Call = { accepts: ['KVD_SEQUENCE_FORGOTTEN'] };
 
-export class SimClient implements Caller, SenderHost<SimLine> {
+export class SimClient implements Caller, SenderHost<SimConnection> {
   isRetired = false;
-  current: SimLine | null = null;
-  private readonly sender: Sender<SimLine>;
+  current: SimConnection | null = null;
+  private readonly sender: Sender<SimConnection>;
   private readonly calls = new WeakMap<Sent, Call>();
   /** The sequence numbers that the workload holds, by session and sequence. */
-  private readonly places = new Map<string, Place>();
+  private readonly places = new Map<string, SequenceNumber>();
   /** The attempts awaiting a response, by the request id in their frame. */
-  private readonly attempts = new Map<number, { line: SimLine; onAnswer(response: Response): void }>();
+  private readonly attempts = new Map<number, { line: SimConnection; onAnswer(response: Response): void }>();
   private lastId = 0;
   private under = 0;
   /**
    * If false, the client behaves like a machine that is suspended without noticing: its idle session expires, and it
    * then uses that session.
    */
-  private mindsSession = false;
+  private maintainsSession = false;
   private waitsForSession: (() => void)[] = [];
   private nextWakeMs = Number.POSITIVE_INFINITY;
 
@@ -125,8 +125,8 @@ export class SimClient implements Caller, SenderHost<SimLine> {
 
   start(): void {
     this.connect(this.random.pick(this.network.replicaIds));
-    this.mindsSession = this.random.chance(0.5);
-    if (this.mindsSession) this.keepAlive();
+    this.maintainsSession = this.random.chance(0.5);
+    if (this.maintainsSession) this.keepAlive();
     for (let i = 0; i < this.plan.concurrency; i++) this.next();
   }
 
@@ -167,13 +167,13 @@ export class SimClient implements Caller, SenderHost<SimLine> {
   private goOn(): void {
     const { sender, clock, waitsForSession } = this;
     if (waitsForSession.length === 0) return;
-    const hasSession = this.mindsSession ? sender.mayNumber(clock.nowMs) : sender.session !== null;
+    const hasSession = this.maintainsSession ? sender.mayNumber(clock.nowMs) : sender.session !== null;
     if (this.plan.session && !hasSession) sender.openSession(clock.nowMs);
     else for (const begin of waitsForSession.splice(0)) begin();
   }
 
   /** Reserves the session's next sequence number. Without a session, the mutation is not numbered. */
-  number(): Numbered {
+  number(): SequenceReservation {
     const place = this.sender.session?.number();
     if (place === undefined) return { origin: NO_ORIGIN, settle: () => undefined };
     const name = operationId(place.session, place.sequence);
@@ -187,21 +187,27 @@ export class SimClient implements Caller, SenderHost<SimLine> {
 
   read(
     request: Exclude<Request, { type: 'mutate' }>,
-    end: End,
+    end: CallCallback,
     accepts: readonly ErrorCode[] = [],
     token?: TokenId,
   ): void {
     this.begin(request, this.plan.deadlineMs, { accepts, token }, end);
   }
 
-  mutate(command: Command, how: Parameters<Caller['mutate']>[1], end: End): void {
+  mutate(command: Command, how: Parameters<Caller['mutate']>[1], end: CallCallback): void {
     const bytes = encodeCommand(command);
     const { session, sequence } = peekCommand(bytes);
     const place = this.places.get(operationId(session, sequence));
     this.begin({ type: 'repeatable', command: bytes }, how.forMs ?? this.plan.deadlineMs, how, end, place);
   }
 
-  private begin(task: Task, forMs: number, how: Call, end: End, place: Place | null = null): void {
+  private begin(
+    task: Task,
+    forMs: number,
+    how: Call,
+    end: CallCallback,
+    place: SequenceNumber | null = null,
+  ): void {
     const call: Call = { ...how, floor: this.ledger.floor };
     const onError = ({ code, outcome }: KvdError): void => {
       const { response = null, sentMs = 0 } = call.answered ?? {};
@@ -237,28 +243,32 @@ export class SimClient implements Caller, SenderHost<SimLine> {
   }
 
   useful(): void {
-    if (this.random.chance(RESTLESS)) this.moveOn(0);
+    if (this.random.chance(SWITCH_PROBABILITY)) this.maybeSwitchReplica(0);
   }
 
-  refused(_: SimLine, code: ErrorCode): boolean {
-    if (ERRORS[code].retry) this.moveOn(this.plan.loyalty);
+  refused(_: SimConnection, code: ErrorCode): boolean {
+    if (ERRORS[code].retry) this.maybeSwitchReplica(this.plan.loyalty);
     return false;
   }
 
   /** Switches to a random replica, or with probability `loyalty` stays with the current one. */
-  private moveOn(loyalty: number): void {
+  private maybeSwitchReplica(loyalty: number): void {
     if (this.random.chance(loyalty)) return;
     this.clock.after(0, () => this.connect(this.random.pick(this.network.replicaIds)));
   }
 
   private connect(to: ReplicaId, overtake = false): void {
-    const line: SimLine = { to, outstanding: new Map(), send: (operation) => this.attempt(line, operation) };
+    const line: SimConnection = {
+      to,
+      outstanding: new Map(),
+      send: (operation) => this.attempt(line, operation),
+    };
     this.current = line;
     this.sender.onLineReady(line, overtake, this.clock.nowMs);
     this.goOn();
   }
 
-  private attempt(line: SimLine, operation: Sent): void {
+  private attempt(line: SimConnection, operation: Sent): void {
     const { clock, plan, ledger } = this;
     const call = this.calls.get(operation) ?? OWN_CALL;
     if (call.retrySafe === false && (operation.uncertain || operation.outstanding > 1))
@@ -266,18 +276,18 @@ export class SimClient implements Caller, SenderHost<SimLine> {
     const request = { ...operation.request(clock.nowMs), timeoutMs: plan.attemptMs };
     const to = call.only ?? line.to;
     const sentMs = clock.nowMs;
-    const tell = (response: Response): void => {
+    const deliver = (response: Response): void => {
       this.sender.onAnswer(line, operation.requestId, response, clock.nowMs);
       this.goOn();
     };
     const id = this.nextRequestId();
     if (!this.network.send(this, to, encodeRequest(id, request), call.token)) {
-      clock.after(1, () => tell(NOBODY_LISTENS));
+      clock.after(1, () => deliver(NOBODY_LISTENS));
       return;
     }
     const onAnswer = (response: Response): void => {
       if (request.type === 'mutate') ledger.judgeResult(request.command, response);
-      else if (isJudgedRead(request)) ledger.judgeRead(request, response, call.floor ?? 0);
+      else if (isCheckedRead(request)) ledger.judgeRead(request, response, call.floor ?? 0);
       const error = errorIn(response);
       const isExpected = (code: ErrorCode): boolean =>
         ERRORS[code].retry || code === 'KVD_SESSION_EXPIRED' || (call.accepts?.includes(code) ?? false);
@@ -285,7 +295,7 @@ export class SimClient implements Caller, SenderHost<SimLine> {
         throw safety('answers', `client ${this.id} was answered ${error.code}: ${error.message}`);
       call.answered = { response, sentMs };
       if (call.only === undefined) this.followUp(request, to);
-      tell(response);
+      deliver(response);
     };
     const isAwaited = (): boolean => line.outstanding.has(operation.requestId);
     this.attempts.set(id, { line, onAnswer: (response) => isAwaited() && onAnswer(response) });
@@ -312,7 +322,7 @@ export class SimClient implements Caller, SenderHost<SimLine> {
     for (const { line } of lost) this.lose(line);
   }
 
-  private lose(line: SimLine): void {
+  private lose(line: SimConnection): void {
     const { random, plan } = this;
     if (line === this.current) {
       this.current = null;

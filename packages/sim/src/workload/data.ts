@@ -1,9 +1,9 @@
 /** Workload operations for the data model: transactions, counters, bank transfers, compaction, and outcome queries. */
 import { type Command, encodeCommand, NO_ORIGIN, op, type Origin } from '@kvd/protocol';
 import { times } from '../run/random.js';
-import type { End } from './caller.js';
+import type { CallCallback } from './caller.js';
 import { ACCOUNTS, accountAt, bytes, counterAt, FUNDS } from './keys.js';
-import { readBank } from './past.js';
+import { readBank } from './historical-reads.js';
 import { keyed, mutateOnce, type Performers, recorded, resultOf, type Task } from './requests.js';
 import { always, drawParts, type TxnParts } from './transactions.js';
 
@@ -56,7 +56,7 @@ export const DATA = {
 } satisfies Performers;
 
 /** Sends a transaction, sometimes wrapped in an idempotency key or a note, and records its revision. */
-function send(task: Task, parts: TxnParts, then?: End): void {
+function send(task: Task, parts: TxnParts, then?: CallCallback): void {
   const { caller, index, random } = task;
   const end = recorded(task, { kind: 'txn', keys: [] }, then);
   const isKeyed = random.chance(0.2) && caller.plan.deadlineMs < KEY_SURELY_KEPT_MS;
@@ -89,7 +89,7 @@ function fencedAdd({ caller, index, key, random, done }: Task): void {
     settle();
     done();
   };
-  const onFate: End = (_, response) => {
+  const onOutcome: CallCallback = (_, response) => {
     const status = resultOf(response, 'outcome')?.outcome.status;
     if (status !== 'applied' && status !== 'never') return over();
     ledger.fateOf(command, `increment #${index} of ${counter}`, status);
@@ -99,7 +99,7 @@ function fencedAdd({ caller, index, key, random, done }: Task): void {
   };
   caller.mutate(command, { ...SAFELY, forMs: plan.attemptMs * random.pick([0.02, 0.2, 0.6]) }, (outcome) => {
     ledger.counted(counter, outcome);
-    if (outcome === 'unknown') caller.mutate(question, { retrySafe: true }, onFate);
+    if (outcome === 'unknown') caller.mutate(question, { retrySafe: true }, onOutcome);
     else over();
   });
 }

@@ -11,7 +11,7 @@ import {
   type ScanRequest,
 } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
-import { bytes, EVERYTHING_THERE_IS, keyAt } from './keys.js';
+import { bytes, ENTIRE_KEYSPACE, keyAt } from './keys.js';
 import { scanOf } from './requests.js';
 
 export type FollowUp =
@@ -21,7 +21,7 @@ export type FollowUp =
   | { readonly type: 'watch'; readonly fromRevision: Revision };
 
 /** The fraction of responses that get a follow-up. Compactions always get one. */
-const SHARE = 0.25;
+const FOLLOW_UP_PROBABILITY = 0.25;
 
 /** Returns null for no follow-up. `compactRevision` is the revision up to which the history has been compacted. */
 export function drawFollowUp(
@@ -31,10 +31,10 @@ export function drawFollowUp(
   compactRevision: Revision,
 ): FollowUp | null {
   const isCompaction = answered.type === 'mutate' && peekCommand(answered.command).type === 'compact';
-  if (!isCompaction && !random.chance(SHARE)) return null;
+  if (!isCompaction && !random.chance(FOLLOW_UP_PROBABILITY)) return null;
   const revision = isCompaction ? Math.max(0, compactRevision - random.integer(0, 2)) : 0;
   if (random.chance(0.4)) return { type: 'watch', fromRevision: revision };
-  const scan = scanOf(EVERYTHING_THERE_IS, revision, timeoutMs, { consistency: 'stale' });
+  const scan = scanOf(ENTIRE_KEYSPACE, revision, timeoutMs, { consistency: 'stale' });
   const request = random.pick([
     { ...scan, type: 'get', key: bytes(keyAt(0)) },
     scan,

@@ -59,7 +59,7 @@ export function work(caller: Caller, lease: number, pauseMs: number, random: Ran
     if (to === 'forgotten') return;
     const result = to === 'done' && random.chance(0.3) ? claim : undefined;
     const delayMs = to === 'delayed' || (to === 'waiting' && random.chance(0.5)) ? 300 : 0;
-    // The data is unique, because judgeNumbers takes two equal job records for one that was added twice.
+    // The data is unique, because checkSequenceNumbers takes two equal job records for one that was added twice.
     const again =
       to === 'done' && random.chance(0.3)
         ? [op.enqueue(QUEUE, `${id} after ${claim}`, { id, attempts: 2 })]

@@ -1,4 +1,4 @@
-/** The keys that the workload uses. `EVERYTHING_THERE_IS` covers all of them. */
+/** The keys that the workload uses. `ENTIRE_KEYSPACE` covers all of them. */
 import type { KeyRange } from '@kvd/protocol';
 import type { PlainRange } from '../reference/versions.js';
 
@@ -28,13 +28,13 @@ export function counterAt(index: number): string {
 }
 
 /** The keys that transactions compare, write and delete. */
-export function boxAt(index: number): string {
+export function txnKeyAt(index: number): string {
   return `tx${index % 4}`;
 }
 
 /** The number of keys that transactions remove by range deletion, each in its own range. */
-export const PLOTS = 20;
-export function plotAt(index: number): string {
+export const RANGE_KEYS = 20;
+export function rangeKeyAt(index: number): string {
   return `tz${String(index).padStart(2, '0')}`;
 }
 
@@ -50,4 +50,4 @@ export function guardedBy(lock: string): string {
 /** The queue whose keys are written directly, bypassing the queue API (odd-writer.ts). */
 export const ODD_QUEUE = 'odd';
 
-export const EVERYTHING_THERE_IS = { from: '', to: '' } as const;
+export const ENTIRE_KEYSPACE = { from: '', to: '' } as const;

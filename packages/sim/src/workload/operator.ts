@@ -18,23 +18,23 @@ import {
 import type { DiskBudget } from '../faults/disk-budget.js';
 import { safety } from '../judges/violation.js';
 import type { Host } from '../machine/host.js';
-import { type Connections, UNHEARD } from '../network/connections.js';
-import type { MemberAsk, Plan } from '../plan/plan.js';
+import { type Connections, IGNORE_SERVER_FRAMES } from '../network/connections.js';
+import type { PlannedMemberChange, Plan } from '../plan/plan.js';
 import { type Cluster, findTarget } from '../run/cluster.js';
 import type { Random } from '../run/random.js';
 
 /** The parts of the simulated world that the operator uses. */
-interface OperatedWorld extends Cluster {
+interface OperatorWorld extends Cluster {
   readonly connections: Connections;
   readonly budget: DiskBudget;
 }
 
 const OPERATOR = 999;
 /** Within this time, every replica detects that a machine has died, because its connections are found to be dead. */
-const NEWS_MS = 2000;
+const FAILURE_DETECTION_MS = 2000;
 const REFUSALS_MAX = 12;
 
-interface Asked {
+interface RequestedChange {
   readonly change: MemberChange;
   readonly deadlineMs: number;
   refusals: number;
@@ -49,12 +49,12 @@ export class Operator {
   readonly slowMs = 0;
   /** The changes that completed, and those that were rejected on every retry. */
   readonly finished: { readonly change: MemberChange; readonly refused: string }[] = [];
-  private readonly asked: Asked[] = [];
-  private readonly waiting = new Map<number, Asked>();
+  private readonly asked: RequestedChange[] = [];
+  private readonly waiting = new Map<number, RequestedChange>();
   private nextRequestId = 1;
 
   constructor(
-    private readonly world: OperatedWorld,
+    private readonly world: OperatorWorld,
     private readonly random: Random,
   ) {}
 
@@ -62,7 +62,7 @@ export class Operator {
     return this.asked.every(({ over }) => over);
   }
 
-  ask(ask: MemberAsk): void {
+  ask(ask: PlannedMemberChange): void {
     const change = this.changeFor(ask);
     // No new change is requested once the calm phase has begun.
     if (change !== null) this.begin(change, this.world.plan.calmMs);
@@ -129,7 +129,7 @@ export class Operator {
 
   onFrame(frame: Uint8Array): void {
     decodeServerFrame(frame, {
-      ...UNHEARD,
+      ...IGNORE_SERVER_FRAMES,
       onResponse: (requestId, response) => {
         const asked = this.waiting.get(requestId);
         this.waiting.delete(requestId);
@@ -147,7 +147,7 @@ export class Operator {
     this.attempt(asked);
   }
 
-  private attempt(asked: Asked): void {
+  private attempt(asked: RequestedChange): void {
     const { world, random } = this;
     const { clock, plan } = world;
     if (asked.over) return;
@@ -165,12 +165,12 @@ export class Operator {
     // Never send to the same replica twice in a row: a joining replica may have no leader for a long time.
     const host = drawn.id === asked.lastAsked ? (world.hosts[drawn.id % world.hosts.length] ?? drawn) : drawn;
     // A careful operator checks first, and does not remove a voter right after a disk was lost.
-    if (!host.isUp || clock.nowMs < world.budget.lastLossMs + NEWS_MS) return again();
+    if (!host.isUp || clock.nowMs < world.budget.lastLossMs + FAILURE_DETECTION_MS) return again();
     asked.lastAsked = host.id;
     const timeoutMs = plan.electionTimeoutMs * 4;
     const request = { type: 'members', timeoutMs, change, plan: false, force: false } as const;
     const requestId = this.nextRequestId++;
-    asked.lingersMs = clock.nowMs + timeoutMs * 4 + NEWS_MS + longestStallMs(plan) * 2;
+    asked.lingersMs = clock.nowMs + timeoutMs * 4 + FAILURE_DETECTION_MS + longestStallMs(plan) * 2;
     this.waiting.set(requestId, asked);
     world.connections.request(this, host.id, encodeRequest(requestId, request));
     clock.after(timeoutMs * 1.5, () => {
@@ -178,7 +178,7 @@ export class Operator {
     });
   }
 
-  private onResponse(asked: Asked, response: Response): void {
+  private onResponse(asked: RequestedChange, response: Response): void {
     const { world, random } = this;
     const { change } = asked;
     if (response.type === 'members') {
@@ -223,7 +223,7 @@ export class Operator {
 
   // Choosing a change that makes sense now
 
-  private changeFor(ask: MemberAsk): MemberChange | null {
+  private changeFor(ask: PlannedMemberChange): MemberChange | null {
     if (ask.type === 'accept-quorum') return ask;
     if (ask.type === 'add') {
       const host = this.newcomer(ask.replica);

@@ -8,10 +8,10 @@ import type { PlainRange } from '../reference/versions.js';
 import { Random, times } from '../run/random.js';
 import type { Caller } from './caller.js';
 import { DATA } from './data.js';
-import { hold } from './holder.js';
+import { hold } from './lock-holder.js';
 import { bytes, bytesOf, keyAt } from './keys.js';
 import { performOddWriter } from './odd-writer.js';
-import { PAST } from './past.js';
+import { HISTORICAL_READS } from './historical-reads.js';
 import { keyed, mutateOnce, recorded, scanOf, type Task } from './requests.js';
 import { performRights } from './rights.js';
 import { performTenant } from './tenant.js';
@@ -57,7 +57,7 @@ const PERFORMERS: Record<OperationKind, (task: Task) => void> = {
   // Watchers are not part of the clients (watcher.ts).
   watch: ({ done }) => done(),
   ...DATA,
-  ...PAST,
+  ...HISTORICAL_READS,
 };
 
 /** Calls `done` when the client may begin its next operation. */

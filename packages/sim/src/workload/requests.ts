@@ -8,11 +8,11 @@ import {
   type Response,
   type ScanRequest,
 } from '@kvd/protocol';
-import type { Asked } from '../judges/history.js';
+import type { InvokedOperation } from '../judges/history.js';
 import type { Operation } from '../plan/plan.js';
 import type { PlainRange } from '../reference/versions.js';
 import type { Random } from '../run/random.js';
-import type { Caller, End } from './caller.js';
+import type { Caller, CallCallback } from './caller.js';
 import { bytes, bytesOf } from './keys.js';
 
 /** An operation of the plan that a client performs. */
@@ -35,7 +35,7 @@ export type Performers = Record<string, (task: Task) => void>;
 export function mutateOnce(
   caller: Caller,
   command: (origin: Origin) => Command,
-  end: End,
+  end: CallCallback,
   accepts: readonly ErrorCode[] = [],
 ): void {
   const { origin, settle } = caller.number();
@@ -54,8 +54,12 @@ export function keyed(key: string, command: Command): Command {
  * Records an operation's invocation in the history. Returns a callback that records its completion and then calls
  * `end`.
  */
-export function recorded({ caller, index, done }: Task, asked: Asked, end: End = done): End {
-  const ended = caller.history.begin(index, caller.id, asked);
+export function recorded(
+  { caller, index, done }: Task,
+  invoked: InvokedOperation,
+  end: CallCallback = done,
+): CallCallback {
+  const ended = caller.history.begin(index, caller.id, invoked);
   return (outcome, response, sentMs) => {
     caller.ledger.saw(ended(outcome === 'refused' ? 'failed' : outcome, response));
     end(outcome, response, sentMs);

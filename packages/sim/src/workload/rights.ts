@@ -5,7 +5,7 @@
  */
 import { type Command, NO_ORIGIN, tokenIdOf } from '@kvd/protocol';
 import { safety } from '../judges/violation.js';
-import type { End } from './caller.js';
+import type { CallCallback } from './caller.js';
 import { bytes } from './keys.js';
 import { keyed, recorded, type Task } from './requests.js';
 
@@ -19,9 +19,9 @@ export function performRights(task: Task): void {
   const token = tokenIdOf(name);
   let sent = 0;
   /** Sends a command as the admin, or with the guest's token. */
-  const send = (command: Command, end: End, by: { readonly token?: string } = {}): void =>
+  const send = (command: Command, end: CallCallback, by: { readonly token?: string } = {}): void =>
     caller.mutate(keyed(`${name}-${sent++}`, command), { retrySafe: true, accepts: REFUSALS, ...by }, end);
-  const put = (key: string, end: End): void => {
+  const put = (key: string, end: CallCallback): void => {
     const value = `${name}-${sent}`;
     send(
       { type: 'put', origin: NO_ORIGIN, key: bytes(key), value: bytes(value) },
@@ -31,11 +31,11 @@ export function performRights(task: Task): void {
   };
   /** Continues if the step was acknowledged. */
   const then =
-    (next: () => void): End =>
+    (next: () => void): CallCallback =>
     (outcome) =>
       outcome === 'ok' ? next() : done();
   const mustFail =
-    (what: string, next: () => void): End =>
+    (what: string, next: () => void): CallCallback =>
     (outcome, response) => {
       if (outcome === 'ok') throw safety('rights', `${name} ${what}: ${JSON.stringify(response)}`);
       next();
@@ -77,7 +77,7 @@ export function performRights(task: Task): void {
     });
     for (let i = 1; i < WRITES_MEANWHILE; i++) write();
   };
-  const useIt: End = (outcome, response) => {
+  const useIt: CallCallback = (outcome, response) => {
     if (outcome === 'refused')
       throw safety('rights', `${name} was refused what it has a right to: ${JSON.stringify(response)}`);
     put('other', mustFail('wrote a key that it has no right to', revokeWhileUsed));

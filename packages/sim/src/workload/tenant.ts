@@ -6,7 +6,7 @@
  */
 import { type Command, type Grant, NO_ORIGIN, op, tokenIdOf, type TxnOperation } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
-import type { End } from './caller.js';
+import type { CallCallback } from './caller.js';
 import { bytes } from './keys.js';
 import { keyed, resultOf, type Task } from './requests.js';
 import { always } from './transactions.js';
@@ -53,11 +53,11 @@ export function performTenant({ caller, index, random, ttlMs = 0, done }: Task):
     else asTenant(drawWrite(random, `${index}.${sent}`, lease), next);
   }
 
-  function asAdmin(command: Command, end: End): void {
+  function asAdmin(command: Command, end: CallCallback): void {
     caller.mutate(keyed(`${name}-${sent++}`, command), { retrySafe: true, accepts: REFUSALS }, end);
   }
 
-  function asTenant(command: Command, end: End): void {
+  function asTenant(command: Command, end: CallCallback): void {
     caller.mutate(keyed(`${name}-${sent++}`, command), { retrySafe: true, accepts: REFUSALS, token }, end);
   }
 }

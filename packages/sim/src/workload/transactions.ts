@@ -4,7 +4,7 @@
  */
 import { type Compare, op, type RangeCompare, type TxnCommand, type TxnOperation } from '@kvd/protocol';
 import { type Random, times } from '../run/random.js';
-import { boxAt, bytes, bytesOf, PLOTS, plotAt } from './keys.js';
+import { txnKeyAt, bytes, bytesOf, RANGE_KEYS, rangeKeyAt } from './keys.js';
 import type { Task } from './requests.js';
 
 export type TxnParts = Omit<TxnCommand, 'type' | 'origin'>;
@@ -27,7 +27,7 @@ export function drawParts({ random, stream, key, index }: Task): TxnParts {
 }
 
 function drawCompare(random: Random, index: number): Compare {
-  const key = bytes(boxAt(index + random.integer(0, 1)));
+  const key = bytes(txnKeyAt(index + random.integer(0, 1)));
   const comparison = random.pick(COMPARISONS);
   const target = random.pick(['exists', 'value', 'version', 'create-revision', 'mod-revision', 'lease']);
   if (target === 'exists') return { key, target, exists: random.chance(0.5) };
@@ -37,7 +37,7 @@ function drawCompare(random: Random, index: number): Compare {
 
 /** Draws the operations of one branch. Each key is changed at most once. A get sees what was done before it. */
 function drawBranch(random: Random): TxnOperation[] {
-  const operations = random.sample(times(4, boxAt), random.integer(1, 4)).map((key): TxnOperation => {
+  const operations = random.sample(times(4, txnKeyAt), random.integer(1, 4)).map((key): TxnOperation => {
     const type = random.pick(['put', 'put', 'put', 'add', 'delete', 'nothing']);
     if (type === 'add') return op.add(key, random.integer(-3, 3));
     if (type === 'delete') return op.delete(key);
@@ -47,13 +47,13 @@ function drawBranch(random: Random): TxnOperation[] {
     return op.put(key, value, isLeased ? { lease: 1 } : { keepLease: value === 'x' });
   });
   if (random.chance(0.15)) operations.push(op.deleteRange({ from: 'ty', to: 'tz' }));
-  if (random.chance(0.4)) operations.push(op.get(boxAt(random.integer(0, 3))));
+  if (random.chance(0.4)) operations.push(op.get(txnKeyAt(random.integer(0, 3))));
   return operations;
 }
 
 function drawRanges(random: Random): RangeCompare[] {
   if (!random.chance(0.5)) return [];
-  const range = bytesOf({ from: boxAt(random.integer(0, 1)), to: 'ty' });
+  const range = bytesOf({ from: txnKeyAt(random.integer(0, 1)), to: 'ty' });
   const comparison = random.pick(COMPARISONS);
   const target = random.pick(['count', 'count', 'version', 'value']);
   if (target === 'value')
@@ -67,20 +67,28 @@ function drawRanges(random: Random): RangeCompare[] {
 function withManyRanges(random: Random, parts: Required<TxnParts>): TxnParts {
   if (random.chance(0.6)) return parts;
   const { ranges, success, failure } = parts;
-  const plots = random.sample([...Array(PLOTS).keys()], random.chance(0.4) ? 4 : random.integer(5, PLOTS));
+  const keyIndices = random.sample(
+    [...Array(RANGE_KEYS).keys()],
+    random.chance(0.4) ? 4 : random.integer(5, RANGE_KEYS),
+  );
   if (random.chance(0.5))
-    return { ...parts, success: [...success, ...plots.map((plot) => op.put(plotAt(plot), String(plot)))] };
-  const fields = plots.map((plot) => bytesOf({ from: plotAt(plot), to: plotAt(plot + 1) }));
-  const reaped = fields.map((field) => op.deleteRange(field));
+    return {
+      ...parts,
+      success: [...success, ...keyIndices.map((keyIndex) => op.put(rangeKeyAt(keyIndex), String(keyIndex)))],
+    };
+  const keyRanges = keyIndices.map((keyIndex) =>
+    bytesOf({ from: rangeKeyAt(keyIndex), to: rangeKeyAt(keyIndex + 1) }),
+  );
+  const deletions = keyRanges.map((keyRange) => op.deleteRange(keyRange));
   const number = random.chance(0.8) ? 2 : 1;
-  const counted = fields.map(
-    (field): RangeCompare => ({ ...field, target: 'count', comparison: '<', number }),
+  const counted = keyRanges.map(
+    (keyRange): RangeCompare => ({ ...keyRange, target: 'count', comparison: '<', number }),
   );
   return {
     ...parts,
     ranges: random.chance(0.3) ? [...ranges, ...counted] : ranges,
-    success: [...success, ...reaped],
-    failure: random.chance(0.5) ? [...failure, ...reaped] : failure,
+    success: [...success, ...deletions],
+    failure: random.chance(0.5) ? [...failure, ...deletions] : failure,
   };
 }
 

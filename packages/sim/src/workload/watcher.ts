@@ -13,36 +13,31 @@ import {
   type Revision,
   type WatchMessage,
 } from '@kvd/protocol';
-import { showEvent, showPlainEvent } from '../judges/answers.js';
+import { showEvent, showPlainEvent } from '../judges/responses.js';
 import { safety } from '../judges/violation.js';
-import { type Connections, UNHEARD, type WatchLink } from '../network/connections.js';
+import { type Connections, IGNORE_SERVER_FRAMES, type WatchLink } from '../network/connections.js';
 import type { PlainRange } from '../reference/versions.js';
 import type { Cluster } from '../run/cluster.js';
 import { Random } from '../run/random.js';
-import { BANK, bytesOf, EVERYTHING_THERE_IS, keyAt } from './keys.js';
+import { BANK, bytesOf, ENTIRE_KEYSPACE, keyAt } from './keys.js';
 
 /** The parts of the simulated world that watchers use. */
-interface WatchedWorld extends Cluster {
+interface WatcherWorld extends Cluster {
   readonly connections: Connections;
 }
 
 /** The duration of a short watch, in election timeouts. */
-const LASTS_ELECTIONS = 3;
+const SHORT_WATCH_ELECTION_TIMEOUTS = 3;
 /** Clients' watches are numbered from this id, so that the trace distinguishes them from the plan's watchers. */
-const OF_CLIENTS = 100;
+const CLIENT_WATCH_ID_BASE = 100;
 
 /** Creates the plan's watchers. */
-export function createWatchers(world: WatchedWorld): SimWatcher[] {
+export function createWatchers(world: WatcherWorld): SimWatcher[] {
   return world.plan.operations
     .filter(({ kind }) => kind === 'watch')
     .map(({ dice = 0, key, atMs }, id) => {
       const own = new Random(dice, 'watch');
-      const range = own.pick([
-        EVERYTHING_THERE_IS,
-        { from: keyAt(key), to: '' },
-        { from: 'k', to: 'l' },
-        BANK,
-      ]);
+      const range = own.pick([ENTIRE_KEYSPACE, { from: keyAt(key), to: '' }, { from: 'k', to: 'l' }, BANK]);
       const random = own.fork('dice');
       const watcher = new SimWatcher(id, range, world, random);
       world.clock.at(atMs, () => {
@@ -56,15 +51,15 @@ export function createWatchers(world: WatchedWorld): SimWatcher[] {
 
 /** Watches all keys from this revision (0: the current one), initially at this replica, and stops after a while. */
 export function watchForAWhile(
-  world: WatchedWorld,
+  world: WatcherWorld,
   client: number,
   at: ReplicaId,
   fromRevision: Revision,
   dice: Random,
 ): void {
-  const watcher = new SimWatcher(OF_CLIENTS + client, EVERYTHING_THERE_IS, world, dice);
+  const watcher = new SimWatcher(CLIENT_WATCH_ID_BASE + client, ENTIRE_KEYSPACE, world, dice);
   watcher.start(fromRevision, at);
-  world.clock.after(LASTS_ELECTIONS * world.plan.electionTimeoutMs, () => watcher.end());
+  world.clock.after(SHORT_WATCH_ELECTION_TIMEOUTS * world.plan.electionTimeoutMs, () => watcher.end());
 }
 
 export class SimWatcher {
@@ -84,7 +79,7 @@ export class SimWatcher {
   constructor(
     readonly id: number,
     private readonly range: PlainRange,
-    private readonly world: WatchedWorld,
+    private readonly world: WatcherWorld,
     private readonly random: Random,
   ) {
     const { electionTimeoutMs } = world.plan;
@@ -139,15 +134,15 @@ export class SimWatcher {
   private connect(to?: ReplicaId): void {
     if (this.isOver || this.link !== null) return;
     const { world, random } = this;
-    const anybody = random.pick(world.hosts).id;
+    const randomReplica = random.pick(world.hosts).id;
     const link = world.connections.watch(
       this.id,
-      to ?? anybody,
+      to ?? randomReplica,
       random.chance(0.2),
       (frame) => {
         if (this.link !== link) return;
         decodeServerFrame(frame, {
-          ...UNHEARD,
+          ...IGNORE_SERVER_FRAMES,
           onWatchMessage: (watchId, message) => {
             if (watchId === this.watchId) this.take(message);
           },

@@ -44,7 +44,7 @@ export function keyAfter(key: Uint8Array): Buffer {
 }
 
 /** Binary search for the index of the first key that is not less than `key`. `sorted` is ordered by compareText. */
-export function placeIn(sorted: readonly string[], key: string): number {
+export function lowerBoundIn(sorted: readonly string[], key: string): number {
   let low = 0;
   let high = sorted.length;
   while (low < high) {

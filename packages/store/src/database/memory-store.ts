@@ -5,11 +5,11 @@
  * It uses no clock and no randomness. A write that has not completed when the process crashes is lost.
  */
 import type { Done } from '@kvd/replica';
-import { keyBytes, keyText, placeIn } from '../bytes/bytes.js';
+import { keyBytes, keyText, lowerBoundIn } from '../bytes/bytes.js';
 import { asStoreError, StoreError } from '../errors.js';
 import {
   type CompactableStore,
-  type Counted,
+  type KeyCount,
   countPairs,
   failedReader,
   type KeyRange,
@@ -52,7 +52,7 @@ export class MemoryContent {
   private readonly order: string[] = [];
   private readonly undo: Undo[][] = [];
   /** Snapshots of open readers, which still see earlier content. */
-  private readonly views = new Set<View>();
+  private readonly views = new Set<SnapshotView>();
   /** True from the time a write fails with a persistent fault until the disk is healed. */
   isRefusing = false;
   private writeFault: WriteFault | null = null;
@@ -150,13 +150,13 @@ export class MemoryContent {
   }
 
   /** Opens a snapshot of the current content, which does not change until it is closed. */
-  openView(): View {
-    const view = new View((key) => this.pairs.get(key));
+  openView(): SnapshotView {
+    const view = new SnapshotView((key) => this.pairs.get(key));
     this.views.add(view);
     return view;
   }
 
-  closeView(view: View): void {
+  closeView(view: SnapshotView): void {
     this.views.delete(view);
   }
 
@@ -164,8 +164,8 @@ export class MemoryContent {
   slice({ gte, lt, reverse = false }: KeyRange): Pair[] {
     this.assertReadable();
     const pairs: Pair[] = [];
-    const end = placeIn(this.order, keyText(lt));
-    for (let i = placeIn(this.order, keyText(gte)); i < end; i += 1) {
+    const end = lowerBoundIn(this.order, keyText(lt));
+    for (let i = lowerBoundIn(this.order, keyText(gte)); i < end; i += 1) {
       const pair = this.pairs.get(this.order[i] ?? '');
       if (pair !== undefined) pairs.push(pair);
     }
@@ -176,17 +176,17 @@ export class MemoryContent {
     for (const view of this.views) view.changing(key);
     const known = this.pairs.has(key);
     if (pair === undefined) {
-      if (known) this.order.splice(placeIn(this.order, key), 1);
+      if (known) this.order.splice(lowerBoundIn(this.order, key), 1);
       this.pairs.delete(key);
       return;
     }
-    if (!known) this.order.splice(placeIn(this.order, key), 0, key);
+    if (!known) this.order.splice(lowerBoundIn(this.order, key), 0, key);
     this.pairs.set(key, pair);
   }
 }
 
 /** A copy-on-write snapshot of the content. It saves the old value of each key that changes after its creation. */
-class View {
+class SnapshotView {
   private readonly before = new Map<string, Pair | undefined>();
 
   constructor(private readonly now: (key: string) => Pair | undefined) {}
@@ -204,7 +204,7 @@ export class MemoryStore implements CompactableStore {
   private readonly content: MemoryContent;
   private readonly schedule: Schedule;
   private state: 'open' | 'closed' | 'crashed' = 'open';
-  private readonly views = new Set<View>();
+  private readonly views = new Set<SnapshotView>();
   /** The first failed write since the store was opened. Later ones fail too (level-store.ts). */
   private failure: Error | null = null;
   /** Number of times the store was closed. A reader fails once the store was closed after its creation. */
@@ -311,13 +311,13 @@ export class MemoryStore implements CompactableStore {
    * Reads a record from a reader's snapshot.
    * @throws StoreError
    */
-  getIn(view: View, key: Buffer): Buffer | undefined {
+  getIn(view: SnapshotView, key: Buffer): Buffer | undefined {
     this.assertOpen();
     this.content.assertReadable();
     return view.get(keyText(key))?.[1];
   }
 
-  closeView(view: View): void {
+  closeView(view: SnapshotView): void {
     this.views.delete(view);
     this.content.closeView(view);
   }
@@ -338,7 +338,7 @@ class MemoryRangeReader implements RangeReader {
   constructor(
     private readonly store: MemoryStore,
     private readonly pairs: readonly Pair[],
-    private readonly view: View,
+    private readonly view: SnapshotView,
   ) {
     this.closings = store.closings;
   }
@@ -359,7 +359,7 @@ class MemoryRangeReader implements RangeReader {
     });
   }
 
-  count(keysMax: number, done: Done<Counted>): void {
+  count(keysMax: number, done: Done<KeyCount>): void {
     countPairs(this, keysMax, done);
   }
 

@@ -1,8 +1,8 @@
 /** A k-way merge of several range readers into one. Each input must already be ordered by the sort key. */
 import type { Done } from '@kvd/replica';
-import { type Counted, countPairs, type Pair, type RangeReader } from './ordered-store.js';
+import { type KeyCount, countPairs, type Pair, type RangeReader } from './ordered-store.js';
 
-interface Part {
+interface MergeInput {
   readonly reader: RangeReader;
   /** Sort key of the input's next pair. */
   place: Buffer;
@@ -12,12 +12,12 @@ interface Part {
   ended: boolean;
 }
 
-const NOWHERE = Buffer.alloc(0);
+const NO_SORT_KEY = Buffer.alloc(0);
 /** Minimum number of pairs to request from a reader, because a request costs more than a few extra pairs. */
-const SHARE_MIN = 16;
+const PAIRS_PER_READ_MIN = 16;
 
 export class MergedReader implements RangeReader {
-  private readonly parts: readonly Part[];
+  private readonly parts: readonly MergeInput[];
 
   /**
    * Takes at least one reader, in order of creation. Each must return its pairs in ascending order of their sort keys,
@@ -28,15 +28,21 @@ export class MergedReader implements RangeReader {
     private readonly placeOf: (pair: Pair) => Buffer,
     private readonly reverse: boolean,
   ) {
-    this.parts = readers.map((reader) => ({ reader, place: NOWHERE, pairs: [], position: 0, ended: false }));
+    this.parts = readers.map((reader) => ({
+      reader,
+      place: NO_SORT_KEY,
+      pairs: [],
+      position: 0,
+      ended: false,
+    }));
   }
 
   next(pairsMax: number, done: Done<readonly Pair[]>): void {
-    const share = Math.max(SHARE_MIN, Math.ceil(pairsMax / this.parts.length));
+    const pairsPerRead = Math.max(PAIRS_PER_READ_MIN, Math.ceil(pairsMax / this.parts.length));
     const fill = (): void => {
-      const part = this.parts.find(isWaiting);
+      const part = this.parts.find(needsRefill);
       if (part === undefined) return done(null, this.take(pairsMax));
-      part.reader.next(share, (error, pairs) => {
+      part.reader.next(pairsPerRead, (error, pairs) => {
         if (error !== null) return done(error, []);
         part.pairs = pairs;
         part.ended = pairs.length === 0;
@@ -47,7 +53,7 @@ export class MergedReader implements RangeReader {
     fill();
   }
 
-  count(keysMax: number, done: Done<Counted>): void {
+  count(keysMax: number, done: Done<KeyCount>): void {
     countPairs(this, keysMax, done);
   }
 
@@ -68,29 +74,29 @@ export class MergedReader implements RangeReader {
       if (part === null) break;
       taken.push(part.pairs[part.position] as Pair);
       this.moveTo(part, part.position + 1);
-      if (isWaiting(part)) break;
+      if (needsRefill(part)) break;
     }
     return taken;
   }
 
   /** The input that holds the next pair; null if all are exhausted. */
-  private first(): Part | null {
-    let first: Part | null = null;
+  private first(): MergeInput | null {
+    let first: MergeInput | null = null;
     for (const part of this.parts)
       if (!part.ended && (first === null || this.isBefore(part, first))) first = part;
     return first;
   }
 
-  private isBefore(a: Part, b: Part): boolean {
+  private isBefore(a: MergeInput, b: MergeInput): boolean {
     const order = Buffer.compare(a.place, b.place);
     return this.reverse ? order > 0 : order < 0;
   }
 
-  private moveTo(part: Part, position: number): void {
+  private moveTo(part: MergeInput, position: number): void {
     part.position = position;
     const pair = part.pairs[position];
-    part.place = pair === undefined ? NOWHERE : this.placeOf(pair);
+    part.place = pair === undefined ? NO_SORT_KEY : this.placeOf(pair);
   }
 }
 
-const isWaiting = ({ ended, pairs, position }: Part): boolean => !ended && position === pairs.length;
+const needsRefill = ({ ended, pairs, position }: MergeInput): boolean => !ended && position === pairs.length;

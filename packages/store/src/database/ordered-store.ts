@@ -29,7 +29,7 @@ export interface KeyRange {
 export const ALL_KEYS: KeyRange = { gte: Buffer.of(0), lt: Buffer.of(0xff) };
 
 /** The number of keys counted, and the last of them. `last` is null at the end of all ranges. */
-export interface Counted {
+export interface KeyCount {
   readonly count: number;
   readonly last: Buffer | null;
 }
@@ -39,14 +39,14 @@ export interface RangeReader {
   /** The next pairs: at most `pairsMax`, and about RANGE_PAGE_BYTES. Empty only at the end of all ranges. */
   next(pairsMax: number, done: Done<readonly Pair[]>): void;
   /** Skips up to `keysMax` keys and counts them, which is cheaper than reading them. */
-  count(keysMax: number, done: Done<Counted>): void;
+  count(keysMax: number, done: Done<KeyCount>): void;
   /** Reads records by key from the reader's snapshot; undefined for a key that did not exist. */
   getMany(keys: readonly Buffer[], done: Done<readonly (Buffer | undefined)[]>): void;
   close(): void;
 }
 
 /** Implements RangeReader.count for readers that can only count by reading their pairs. */
-export function countPairs(reader: Pick<RangeReader, 'next'>, keysMax: number, done: Done<Counted>): void {
+export function countPairs(reader: Pick<RangeReader, 'next'>, keysMax: number, done: Done<KeyCount>): void {
   reader.next(keysMax, (error, pairs) =>
     done(error, { count: pairs.length, last: pairs.at(-1)?.[0] ?? null }),
   );

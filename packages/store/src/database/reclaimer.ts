@@ -8,7 +8,7 @@
  */
 import type { CompactableStore, KeyRange } from './ordered-store.js';
 
-const PIECE_BYTES = 64 * 1024 * 1024;
+const CHUNK_BYTES = 64 * 1024 * 1024;
 /** Length of the key prefix used to split a range into chunks. */
 const SPLIT_BYTES = 16;
 
@@ -67,7 +67,7 @@ export class Reclaimer {
     this.store.bytes(range, (error, bytes) => {
       if (error !== null) return done(null, 0);
       const lt = middle(range.gte, range.lt);
-      if (bytes <= PIECE_BYTES || lt === null) done(range, bytes);
+      if (bytes <= CHUNK_BYTES || lt === null) done(range, bytes);
       else this.pieceOf({ gte: range.gte, lt }, done);
     });
   }

@@ -10,7 +10,7 @@ import { liveTables, manifestOf } from './level-manifest.js';
 import { batchFromEnd, writeAheadFiles } from './write-ahead-file.js';
 
 /** LevelDB ignores directories with such names. */
-const FOLDER = /^copy-\d+$/;
+const COPY_DIRECTORY = /^copy-\d+$/;
 /**
  * Maximum number of attempts to link all tables. A concurrent compaction may remove some, but takes longer than linking
  * does.
@@ -22,7 +22,7 @@ const LINKS_AT_ONCE = 64;
 export function removeCopies(location: string): void {
   if (!existsSync(location)) return;
   for (const name of readdirSync(location))
-    if (FOLDER.test(name)) rmSync(join(location, name), { recursive: true, force: true });
+    if (COPY_DIRECTORY.test(name)) rmSync(join(location, name), { recursive: true, force: true });
 }
 
 export class LevelCopy {
@@ -103,7 +103,7 @@ async function copyWriteAheadFiles(location: string, place: string, batches: num
   for (const name of names) {
     const [from, to] = [join(location, name), join(place, name)];
     if (name !== last) {
-      await orGone(copyFile(from, to, constants.COPYFILE_FICLONE));
+      await ignoreMissing(copyFile(from, to, constants.COPYFILE_FICLONE));
       continue;
     }
     const bytes = await readFile(from);
@@ -140,7 +140,7 @@ async function linkOrCopy(from: string, to: string): Promise<void> {
 }
 
 /** A WAL file that has disappeared has been flushed to a table. */
-async function orGone(copied: Promise<void>): Promise<void> {
+async function ignoreMissing(copied: Promise<void>): Promise<void> {
   try {
     await copied;
   } catch (error) {

@@ -8,7 +8,7 @@
 import { closeSync, openSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { damaged } from '../errors.js';
-import { readFully, readText, steadily } from '../readable.js';
+import { readFully, readText, withReadRetries } from '../read-retry.js';
 import { hasChecksum, LevelReader } from './level-format.js';
 import { writeAheadFiles } from './write-ahead-file.js';
 
@@ -49,7 +49,7 @@ export interface LiveTable {
   readonly smallest: Buffer;
 }
 
-export interface Contents {
+export interface ManifestContents {
   readonly tables: readonly LiveTable[];
   /** WAL files with lower numbers have already been flushed to tables. */
   readonly firstWriteAhead: number;
@@ -73,11 +73,11 @@ export function liveWriteAheadFiles(directory: string): readonly string[] {
 }
 
 /** @throws StoreError damaged, or a file system error */
-export function contentsOf(directory: string): Contents {
+export function contentsOf(directory: string): ManifestContents {
   const manifest = manifestOf(directory);
   try {
     const found = { tables: new Map<number, LiveTable>(), firstWriteAhead: 0 };
-    for (const record of recordsOf(manifest)) change(found, new LevelReader(record));
+    for (const record of recordsOf(manifest)) applyVersionEdit(found, new LevelReader(record));
     return { tables: [...found.tables.values()], firstWriteAhead: found.firstWriteAhead };
   } catch (error) {
     // If another process opened the database in the meantime, it replaced the MANIFEST.
@@ -86,7 +86,7 @@ export function contentsOf(directory: string): Contents {
   }
 }
 
-function change(
+function applyVersionEdit(
   found: { readonly tables: Map<number, LiveTable>; firstWriteAhead: number },
   record: LevelReader,
 ): void {
@@ -162,11 +162,11 @@ function* fragmentsOf(block: Buffer): Generator<{ readonly type: number; readonl
 
 function* blocksOf(path: string): Generator<Buffer> {
   const name = basename(path);
-  const file = steadily(name, () => openSync(path, 'r'));
+  const file = withReadRetries(name, () => openSync(path, 'r'));
   try {
     for (let start = 0; ; start += BLOCK_BYTES) {
       const block = Buffer.alloc(BLOCK_BYTES);
-      const length = steadily(name, () => readFully(file, block, start));
+      const length = withReadRetries(name, () => readFully(file, block, start));
       yield block.subarray(0, length);
       if (length < BLOCK_BYTES) return;
     }

@@ -10,7 +10,7 @@ import { KvdError } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
 import { keyAfter } from '../bytes/bytes.js';
 import {
-  type Counted,
+  type KeyCount,
   type KeyRange,
   type Pair,
   RANGE_PAGE_BYTES,
@@ -21,7 +21,7 @@ import type { LevelCopy } from './level-copy.js';
 import type { Database, Snapshot } from './level-database.js';
 
 const NO_PAIRS: readonly Pair[] = [];
-const NOTHING_COUNTED: Counted = { count: 0, last: null };
+const NOTHING_COUNTED: KeyCount = { count: 0, last: null };
 const UNBOUNDED = 0xffffffff;
 
 interface Source {
@@ -36,7 +36,7 @@ export class LevelRangeReader implements RangeReader {
   private copy: LevelCopy | null = null;
   private failure: Error | null = null;
   /** Resolves when the page in flight is complete. A page may take two iterations over the same source. */
-  private pageEnds: Promise<unknown> = Promise.resolve();
+  private pendingPage: Promise<unknown> = Promise.resolve();
   /** Average size of a pair in the last page. */
   private pairBytes = 0;
   isClosed = false;
@@ -59,7 +59,7 @@ export class LevelRangeReader implements RangeReader {
     );
   }
 
-  count(keysMax: number, done: Done<Counted>): void {
+  count(keysMax: number, done: Done<KeyCount>): void {
     this.counted(keysMax).then(
       (counted) => done(null, counted),
       (error: unknown) => done(readError(error), NOTHING_COUNTED),
@@ -77,7 +77,7 @@ export class LevelRangeReader implements RangeReader {
     if (this.isClosed) return;
     this.isClosed = true;
     const { copy } = this;
-    if (copy !== null) void this.pageEnds.then(() => copy.release());
+    if (copy !== null) void this.pendingPage.then(() => copy.release());
     void this.releaseSnapshot();
   }
 
@@ -97,7 +97,7 @@ export class LevelRangeReader implements RangeReader {
   }
 
   private async releaseSnapshot(): Promise<void> {
-    await this.pageEnds;
+    await this.pendingPage;
     // The snapshot or its database may be closed already, which is fine.
     await this.snapshot.close().catch(() => {});
     this.onReleased(this);
@@ -113,7 +113,7 @@ export class LevelRangeReader implements RangeReader {
     return page.pairs;
   }
 
-  private async counted(keysMax: number): Promise<Counted> {
+  private async counted(keysMax: number): Promise<KeyCount> {
     return (await this.turn((source, range) => countOf(source, range, keysMax))) ?? NOTHING_COUNTED;
   }
 
@@ -128,7 +128,7 @@ export class LevelRangeReader implements RangeReader {
       const [range] = this.rest;
       if (this.isClosed || range === undefined) return null;
       const reading = read(source, range);
-      this.pageEnds = reading.catch(() => {});
+      this.pendingPage = reading.catch(() => {});
       const page = await reading;
       if (page.next === null) this.rest.shift();
       else this.rest[0] = page.next;
@@ -152,13 +152,13 @@ export class LevelRangeReader implements RangeReader {
     } catch (error) {
       const failure = asStoreError(error);
       // A failure such as a lack of disk space for the copy does not mean that the data is corrupt.
-      throw failure.kind === 'damaged' ? failure : lostPlace(failure);
+      throw failure.kind === 'damaged' ? failure : readInterruptedError(failure);
     }
   }
 }
 
 /** The error for a read that must be restarted. The data is not corrupt. */
-export function lostPlace(cause: Error): KvdError {
+export function readInterruptedError(cause: Error): KvdError {
   return new KvdError('KVD_UNAVAILABLE', `the read was interrupted and must begin again: ${cause.message}`);
 }
 
@@ -210,8 +210,8 @@ function restOf(range: KeyRange, last: Buffer): KeyRange {
  * Counts keys as strings, because allocating a buffer for each costs more than LevelDB's lookup. Only an ASCII string
  * is guaranteed to convert back to its key, so the scan resumes from such a key.
  */
-async function countOf(source: Source, range: KeyRange, keysMax: number): Promise<Page & Counted> {
-  const keys = await texts(source, range, keysMax);
+async function countOf(source: Source, range: KeyRange, keysMax: number): Promise<Page & KeyCount> {
+  const keys = await keyStrings(source, range, keysMax);
   for (let count = keys.length; count > 0; count -= 1) {
     const text = keys[count - 1] as string;
     if (!IS_ASCII.test(text)) continue;
@@ -227,7 +227,7 @@ async function countOf(source: Source, range: KeyRange, keysMax: number): Promis
 
 const IS_ASCII = /^[\0-\x7f]*$/;
 
-async function texts({ database, snapshot }: Source, range: KeyRange, limit: number): Promise<string[]> {
+async function keyStrings({ database, snapshot }: Source, range: KeyRange, limit: number): Promise<string[]> {
   const options = { keyEncoding: 'utf8', values: false, highWaterMarkBytes: UNBOUNDED } as const;
   const iterator = database.iterator<string, Buffer>({
     ...options,

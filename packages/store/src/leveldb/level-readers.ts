@@ -19,7 +19,7 @@
  * - A new table may hold several versions of a key, but it moves down the levels as a whole until a compaction leaves
  *   one version. In level 0, LevelDB compacts overlapping tables together.
  *
- * To bound the write stall, a reader that is still open after `PATIENCE_MS` continues on a copy of the database
+ * To bound the write stall, a reader that is still open after `READER_WAIT_MS` continues on a copy of the database
  * (level-copy.ts). The copy matches the reader's snapshot: by the same rule, everything written since is still in the
  * newest WAL file and can be left out.
  */
@@ -29,17 +29,17 @@ import type { StoreOp } from '../database/ordered-store.js';
 import { asStoreError } from '../errors.js';
 import { LevelCopy } from './level-copy.js';
 import type { Database } from './level-database.js';
-import { type LevelRangeReader, lostPlace } from './level-reader.js';
-import { MemoryTable } from './memory-table.js';
+import { type LevelRangeReader, readInterruptedError } from './level-reader.js';
+import { MemtableEstimate } from './memory-table.js';
 import { batchFromEnd, operationsOf, writeAheadFiles } from './write-ahead-file.js';
 
 /** A page of a scan takes a few milliseconds. */
-const PATIENCE_MS = 200;
+const READER_WAIT_MS = 200;
 /** Used if no copy can be made, for instance on a full disk. */
-const PATIENCE_WITHOUT_COPY_MS = 5_000;
+const READER_WAIT_WITHOUT_COPY_MS = 5_000;
 
 /** The position of a reader's snapshot in the sequence of writes. */
-interface Place {
+interface ReaderPosition {
   /** Number of writes that had completed when the reader was created. */
   readonly writes: number;
   /** True if a write was in flight, which the reader may or may not see. */
@@ -47,11 +47,11 @@ interface Place {
 }
 
 export class LevelReaders {
-  private readonly open = new Map<LevelRangeReader, Place>();
+  private readonly open = new Map<LevelRangeReader, ReaderPosition>();
   private readonly copies = new Set<LevelCopy>();
   private writes = 0;
   private isWriting = false;
-  private readonly memory: MemoryTable;
+  private readonly memory: MemtableEstimate;
   /** The newest WAL file; tracked only while the memtable may be full. */
   private file: string | null = null;
   /** Set while a write waits for readers to finish. Called whenever a reader is removed. */
@@ -63,7 +63,7 @@ export class LevelReaders {
     writeBufferBytes: number,
     private readonly openCopy: (place: string) => Promise<Database>,
   ) {
-    this.memory = new MemoryTable(writeBufferBytes);
+    this.memory = new MemtableEstimate(writeBufferBytes);
   }
 
   add(reader: LevelRangeReader): void {
@@ -93,7 +93,7 @@ export class LevelReaders {
   }
 
   /**
-   * Called after each write, including a failed one, which may be partly on disk. `bytes` is the sum of `memoryOf()`.
+   * Called after each write, including a failed one, which may be partly on disk. `bytes` is the sum of `memtableBytesOf()`.
    */
   writeEnded(bytes: number): void {
     this.isWriting = false;
@@ -123,25 +123,25 @@ export class LevelReaders {
   }
 
   private async clear(): Promise<void> {
-    await this.untilClear(PATIENCE_MS);
+    await this.waitForStaleReaders(READER_WAIT_MS);
     const late = this.late();
     if (late.length === 0) return;
     try {
       await this.move(late);
     } catch (error) {
-      await this.untilClear(PATIENCE_WITHOUT_COPY_MS);
-      await Promise.all(this.late().map((reader) => reader.fail(lostPlace(asStoreError(error)))));
+      await this.waitForStaleReaders(READER_WAIT_WITHOUT_COPY_MS);
+      await Promise.all(this.late().map((reader) => reader.fail(readInterruptedError(asStoreError(error)))));
     }
   }
 
-  private untilClear(patienceMs: number): Promise<void> {
+  private waitForStaleReaders(timeoutMs: number): Promise<void> {
     return new Promise((resolve) => {
       const end = (): void => {
         clearTimeout(timer);
         this.onRemoved = null;
         resolve();
       };
-      const timer = setTimeout(end, patienceMs);
+      const timer = setTimeout(end, timeoutMs);
       this.onRemoved = () => {
         if (this.late().length === 0) end();
       };
@@ -151,7 +151,7 @@ export class LevelReaders {
   private async move(late: readonly LevelRangeReader[]): Promise<void> {
     const name = lastWriteAheadFile(this.location);
     const written = name === null ? Buffer.alloc(0) : await readFile(join(this.location, name));
-    const byPlace = new Map<number, LevelRangeReader[]>();
+    const byPosition = new Map<number, LevelRangeReader[]>();
     for (const reader of late) {
       const place = this.open.get(reader);
       if (place === undefined) continue;
@@ -160,9 +160,9 @@ export class LevelReaders {
       this.open.set(reader, { writes, isUnsure: false });
       // The reader has seen all writes, so it needs no copy.
       if (writes === this.writes) continue;
-      byPlace.set(writes, [...(byPlace.get(writes) ?? []), reader]);
+      byPosition.set(writes, [...(byPosition.get(writes) ?? []), reader]);
     }
-    for (const [writes, readers] of byPlace) {
+    for (const [writes, readers] of byPosition) {
       const copy = await LevelCopy.make(this.location, this.writes - writes, this.openCopy, (closed) =>
         this.copies.delete(closed),
       );

@@ -19,8 +19,8 @@ import { removeCopies } from './level-copy.js';
 import { type Database, databaseAt, type LevelStoreOptions, type Tables } from './level-database.js';
 import { closedError, LevelRangeReader } from './level-reader.js';
 import { LevelReaders, lastWriteAheadFile } from './level-readers.js';
-import { memoryOf } from './memory-table.js';
-import { isInOrder, noteInOrder, partedVersions } from './parted-versions.js';
+import { memtableBytesOf } from './memory-table.js';
+import { isInOrder, markInOrder, misorderedVersions } from './misordered-versions.js';
 
 export type { LevelStoreOptions } from './level-database.js';
 
@@ -54,12 +54,12 @@ export class LevelStore implements CompactableStore {
       const inOrder = isInOrder(location);
       // Read before the database object is created, because that opens the database automatically. With `passesOver`
       // the database is corrupt, and is opened only to salvage what is left.
-      const parted = inOrder || options.passesOver === true ? [] : await partedVersions(location);
+      const misordered = inOrder || options.passesOver === true ? [] : await misorderedVersions(location);
       store = new LevelStore(location, options);
       // A process that was killed may have left a batch that is readable, but was never flushed.
       await store.drive.after(store.db.open());
       removeCopies(location);
-      if (parted !== null) await store.putInOrder(parted);
+      if (misordered !== null) await store.repairVersionOrder(misordered);
       return store;
     } catch (error) {
       await store?.closeAll().catch(() => {});
@@ -67,9 +67,9 @@ export class LevelStore implements CompactableStore {
     }
   }
 
-  private async putInOrder(parted: readonly StoreOp[]): Promise<void> {
-    await writeAll(this, parted);
-    if (this.options.passesOver !== true) noteInOrder(this.location);
+  private async repairVersionOrder(misordered: readonly StoreOp[]): Promise<void> {
+    await writeAll(this, misordered);
+    if (this.options.passesOver !== true) markInOrder(this.location);
   }
 
   get(key: Buffer): Buffer | undefined {
@@ -109,7 +109,7 @@ export class LevelStore implements CompactableStore {
     let bytes = 0;
     return {
       add: (ops) => {
-        bytes += gather(batch, ops);
+        bytes += addToBatch(batch, ops);
       },
       write: (done) => this.write(batch, bytes, done),
       drop: () => void batch.close().catch(() => {}),
@@ -181,7 +181,7 @@ export class LevelStore implements CompactableStore {
     const inOrder = isInOrder(this.location);
     await this.drive.after(this.db.open({ createIfMissing: false }));
     this.readers.replaced();
-    if (inOrder) noteInOrder(this.location);
+    if (inOrder) markInOrder(this.location);
   }
 
   close(done: Done<void>): void {
@@ -208,7 +208,7 @@ export class LevelStore implements CompactableStore {
    *   that record as the end of the file and drops what follows, although it was synced. Writes are serialized, so that
    *   a failure is known before the next write starts.
    */
-  private write(batch: Chained, bytes: number, done: Done<void>): void {
+  private write(batch: ChainedBatch, bytes: number, done: Done<void>): void {
     this.writes.run((release) => {
       const write = (): void => this.writeNow(batch, bytes, release, done);
       if (this.failure === null) this.readers.beforeWrite(write);
@@ -216,7 +216,7 @@ export class LevelStore implements CompactableStore {
     });
   }
 
-  private writeNow(batch: Chained, bytes: number, release: () => void, done: Done<void>): void {
+  private writeNow(batch: ChainedBatch, bytes: number, release: () => void, done: Done<void>): void {
     const { failure } = this;
     // The type of Level's batch lacks the options of LevelDB.
     const options: { sync: boolean } = { sync: true };
@@ -235,13 +235,13 @@ export class LevelStore implements CompactableStore {
 }
 
 /** A chained batch, because an array of operations costs ten times as much on this thread. */
-type Chained = ReturnType<Database['batch']>;
+type ChainedBatch = ReturnType<Database['batch']>;
 
 /** Adds operations to the batch. Returns the space that they take in LevelDB's memtable. */
-function gather(batch: Chained, ops: readonly StoreOp[]): number {
+function addToBatch(batch: ChainedBatch, ops: readonly StoreOp[]): number {
   let bytes = 0;
   for (const { key, value } of ops) {
-    bytes += memoryOf(key.length, value?.length ?? 0);
+    bytes += memtableBytesOf(key.length, value?.length ?? 0);
     if (value === null) batch.del(key);
     else batch.put(key, value);
   }

@@ -16,12 +16,12 @@ const ENTRY_BYTES = 18;
 /** The average is 27, in every table: nodes have random heights, and nearly all are 1 or 2. */
 const NODE_BYTES = 40;
 
-export function memoryOf(keyBytes: number, valueBytes: number): number {
+export function memtableBytesOf(keyBytes: number, valueBytes: number): number {
   const entry = keyBytes + valueBytes + ENTRY_BYTES;
   return (entry > LARGE_BYTES ? entry + 8 : entry * WASTE) + NODE_BYTES * WASTE;
 }
 
-export class MemoryTable {
+export class MemtableEstimate {
   private bytes = 2 * BLOCK_BYTES;
 
   constructor(private readonly writeBufferBytes: number) {}

@@ -11,18 +11,18 @@ import { closeSync, openSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { setImmediate, setTimeout } from 'node:timers/promises';
 import { damaged, StoreError } from '../errors.js';
-import { steadily } from '../readable.js';
+import { withReadRetries } from '../read-retry.js';
 import { liveTables } from './level-manifest.js';
-import { placesIn, TableFile } from './table-file.js';
+import { blockHandlesIn, TableFile } from './table-file.js';
 
 /**
- * Checks all tables of the database in `directory`. After each table it pauses for `rest` times as long as that table
+ * Checks all tables of the database in `directory`. After each table it pauses for `pauseFactor` times as long as that table
  * took to check. `onTable` is called before each table.
  * @throws StoreError damaged, or a file system error
  */
 export async function checkTables(
   directory: string,
-  rest = 0,
+  pauseFactor = 0,
   onTable: (name: string) => void = () => undefined,
 ): Promise<void> {
   for (const name of liveTables(directory)) {
@@ -32,28 +32,28 @@ export async function checkTables(
       checkTable(join(directory, name));
     } catch (error) {
       // A process that has the database open may have compacted the table away.
-      if (liveTables(directory).has(name)) throw named(error, `${basename(directory)}/${name}`);
+      if (liveTables(directory).has(name)) throw withTableName(error, `${basename(directory)}/${name}`);
     }
     // Yield to the event loop, so that timers can fire.
-    await (rest === 0 ? setImmediate() : setTimeout(rest * (performance.now() - began)));
+    await (pauseFactor === 0 ? setImmediate() : setTimeout(pauseFactor * (performance.now() - began)));
   }
 }
 
 /** @throws StoreError damaged, or a file system error */
 export function checkTable(path: string): void {
-  const file = steadily('it', () => openSync(path, 'r'));
+  const file = withReadRetries('it', () => openSync(path, 'r'));
   try {
     const table = new TableFile(file);
     const { metaIndex, index } = table.footer();
-    for (const place of placesIn(table.block(index))) table.block(place);
+    for (const place of blockHandlesIn(table.block(index))) table.block(place);
     // The only other block in our tables is the filter.
-    for (const place of placesIn(table.block(metaIndex))) table.block(place);
+    for (const place of blockHandlesIn(table.block(metaIndex))) table.block(place);
   } finally {
     closeSync(file);
   }
 }
 
-function named(error: unknown, table: string): unknown {
+function withTableName(error: unknown, table: string): unknown {
   const isDamage = error instanceof StoreError && error.kind === 'damaged';
   return isDamage ? damaged(`${table}: ${error.message}`) : error;
 }

@@ -5,7 +5,7 @@
 import { fstatSync } from 'node:fs';
 import { uncompress } from 'snappyjs';
 import { damaged } from '../errors.js';
-import { readFully, steadily } from '../readable.js';
+import { readFully, withReadRetries } from '../read-retry.js';
 import { hasChecksum, LevelReader } from './level-format.js';
 
 /** Two block handles, padded with zeros, and the magic number. */
@@ -15,15 +15,15 @@ const MAGIC = Buffer.from('57fb808b247547db', 'hex');
 const TRAILER_BYTES = 5;
 const SNAPPY = 1;
 /** Bytes read at a time. Blocks are small, usually 4 KiB, so one read covers many. */
-const PIECE_BYTES = 1024 * 1024;
+const READ_AHEAD_BYTES = 1024 * 1024;
 
 /** Offset and size of a block, excluding its trailer. */
-export interface Place {
+export interface BlockHandle {
   readonly offset: number;
   readonly size: number;
 }
 
-export interface Block {
+export interface TableBlock {
   readonly content: Buffer;
   readonly compression: number;
 }
@@ -38,16 +38,16 @@ export class TableFile {
     this.size = fstatSync(file).size;
   }
 
-  footer(): { readonly metaIndex: Place; readonly index: Place } {
+  footer(): { readonly metaIndex: BlockHandle; readonly index: BlockHandle } {
     if (this.size < FOOTER_BYTES) throw damaged('it is too short for a table');
     const footer = this.read(this.size - FOOTER_BYTES, FOOTER_BYTES);
     if (!footer.subarray(-MAGIC.length).equals(MAGIC)) throw damaged('it does not end as a table does');
     const places = new LevelReader(footer);
-    return { metaIndex: placeAt(places), index: placeAt(places) };
+    return { metaIndex: readBlockHandle(places), index: readBlockHandle(places) };
   }
 
   /** Valid until the next block is read. */
-  block({ offset, size }: Place): Block {
+  block({ offset, size }: BlockHandle): TableBlock {
     const end = offset + size + TRAILER_BYTES;
     if (end > this.size - FOOTER_BYTES) throw damaged(`the block at ${offset} would end behind the last one`);
     const bytes = this.read(offset, size + TRAILER_BYTES);
@@ -59,8 +59,8 @@ export class TableFile {
   private read(offset: number, length: number): Buffer {
     const from = offset - this.start;
     if (from >= 0 && from + length <= this.piece.length) return this.piece.subarray(from, from + length);
-    const piece = Buffer.allocUnsafeSlow(Math.min(Math.max(length, PIECE_BYTES), this.size - offset));
-    const read = steadily('it', () => readFully(this.file, piece, offset));
+    const piece = Buffer.allocUnsafeSlow(Math.min(Math.max(length, READ_AHEAD_BYTES), this.size - offset));
+    const read = withReadRetries('it', () => readFully(this.file, piece, offset));
     if (read < length) throw damaged('it became shorter while it was read');
     this.piece = piece.subarray(0, read);
     this.start = offset;
@@ -69,8 +69,8 @@ export class TableFile {
 }
 
 /** The block handles in an index or metaindex block. */
-export function placesIn(block: Block): readonly Place[] {
-  return [...entriesIn(block)].map(({ value }) => placeAt(new LevelReader(value)));
+export function blockHandlesIn(block: TableBlock): readonly BlockHandle[] {
+  return [...entriesIn(block)].map(({ value }) => readBlockHandle(new LevelReader(value)));
 }
 
 export interface TableEntry {
@@ -78,7 +78,7 @@ export interface TableEntry {
   readonly value: Buffer;
 }
 
-export function* entriesIn({ content, compression }: Block): Generator<TableEntry> {
+export function* entriesIn({ content, compression }: TableBlock): Generator<TableEntry> {
   const block = compression === SNAPPY ? uncompress(content) : content;
   const restarts = block.readUInt32LE(block.length - 4);
   const entries = new LevelReader(block.subarray(0, block.length - 4 * (restarts + 1)));
@@ -93,6 +93,6 @@ export function* entriesIn({ content, compression }: Block): Generator<TableEntr
   }
 }
 
-function placeAt(reader: LevelReader): Place {
+function readBlockHandle(reader: LevelReader): BlockHandle {
   return { offset: reader.number(), size: reader.number() };
 }

@@ -3,28 +3,28 @@ export {
   type ArchiveReport,
   bringBack,
   checkArchive,
-  keepUpArchive,
+  maintainArchive,
   readArchive,
   readBase,
-  seedBroughtBack,
+  seedFromRestoredState,
 } from './archive/archive.js';
 export {
-  ArchiveFolder,
+  ArchiveDirectory,
   baseName,
   lockArchive,
-  type NewFile,
-  type PartName,
-  type Progress,
-} from './archive/folder.js';
+  type PendingArchiveFile,
+  type SegmentName,
+  type ArchiveProgress,
+} from './archive/archive-directory.js';
 export {
   encodeLogItem,
   LOG_MAGIC,
   LogDecoder,
   type LogItem,
-  type ReadItem,
+  type DecodedLogItem,
 } from './archive/log-format.js';
-export { blocksOf, PartBuilder } from './archive/parts.js';
-export type { Base, Stretch } from './archive/timeline.js';
+export { blocksOf, SegmentBuilder } from './archive/segments.js';
+export type { BaseBackup, RecoveryWindow } from './archive/timeline.js';
 export { BackupDecoder, type CheckedBackup } from './backup/backup-decoder.js';
 export {
   type BackupProgress,
@@ -34,7 +34,7 @@ export {
 } from './backup/backup-source.js';
 export { BackupWriter } from './backup/backup-writer.js';
 export type { DescribedCommand, DescribedValue } from './recover/described.js';
-export type { Verdict } from './recover/judge.js';
+export type { SlotStatus } from './recover/log-analysis.js';
 export type { PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from './recover/plan.js';
 export { RecoverError, type RecoverErrorKind } from './recover/recover-error.js';
 export { type NewCluster, openRecovery, type Recovery, type RecoveryOptions } from './recover/recovery.js';

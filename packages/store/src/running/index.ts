@@ -32,12 +32,12 @@ export {
 export type { Repair } from './directory/repairs.js';
 export { decodeRevisions } from './history/history-records.js';
 export type { KeysHash, KeysHashQuery } from './history/keys-hash.js';
-export { type AheadFile, DiskAheadFile, writesIn } from './log/ahead-file.js';
+export { type WalFile, DiskWalFile, writesIn } from './log/wal-file.js';
 export { formatLogOps, freshLog, type LoadedLog, loadLog } from './log/log-loader.js';
 export {
   CONFIGURATIONS_KEY,
   entryKey,
-  type Head,
+  type StoredLogHead,
   HEAD_KEY,
   IDENTITY_KEY,
   unsealConfigurations,
@@ -48,7 +48,7 @@ export {
 export { type DurableMark, OrderedLogStore } from './log/log-store.js';
 export { DiskSideFile, formatSide } from './log/side-file.js';
 export { PLAIN_SCAN } from './state/key-range.js';
-export { WRITE_AHEAD_LEVEL, WriteAhead } from './log/write-ahead.js';
+export { WRITE_AHEAD_LEVEL, WriteAheadLog } from './log/write-ahead-log.js';
 export {
   checkRecord,
   entryOf,
@@ -98,11 +98,11 @@ export {
   unsealStateHead,
   userKey,
 } from './state/state-records.js';
-export { completed } from './state/values-apart.js';
+export { completed } from './state/out-of-line-values.js';
 export { WitnessState } from './state/witness-state.js';
-export type { Stamp } from './time/reckoning.js';
-export { searchByTime, timeText, uncertainText } from './time/time-search.js';
-export { type OnWait, type Patience, readInProcess } from './verify/reader-process.js';
-export { tryDisk } from './verify/try-disk.js';
-export { type Check, Verification } from './verify/verification.js';
-export { checkTablesInChild, untilItAnswers, verifyInChild } from './verify/verify-child.js';
+export type { ClockStamp } from './time/time-index.js';
+export { searchByTime, timeText, ambiguousTimeMessage } from './time/time-search.js';
+export { type DiskWaitListener, type DiskWaitOptions, runReaderProcess } from './verify/reader-process.js';
+export { probeDisk } from './verify/probe-disk.js';
+export { type CheckOutcome, Verification } from './verify/verification.js';
+export { checkTablesInChild, waitUntilDiskResponds, verifyInChild } from './verify/verify-child.js';

@@ -9,12 +9,12 @@ import {
 } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
 import {
-  givenBy,
+  lastAllocatedBy,
   JournalTable,
-  type Mark,
-  marked,
+  type JournalTimeMark,
+  withTimeMark,
   MARKS_MAX,
-  NewNumbers,
+  SequenceAllocator,
   RESTORE_STEP,
 } from '../../src/running/apply/journals.js';
 import {
@@ -191,15 +191,15 @@ t.test('a number that somebody made up does not move other journals', async (t) 
 
 t.test('few marks tell ages to a sixteenth of the time', async (t) => {
   const keepMs = 1000;
-  let marks: readonly Mark[] = [];
+  let marks: readonly JournalTimeMark[] = [];
   for (let now = 0; now < 10_000; now += 7) {
-    marks = marked(marks, { last: now, clusterMs: now }, keepMs);
+    marks = withTimeMark(marks, { last: now, clusterMs: now }, keepMs);
     if (marks.length > MARKS_MAX) t.fail(`${marks.length} marks`);
-    const old = givenBy(marks, now - keepMs);
+    const old = lastAllocatedBy(marks, now - keepMs);
     if (old > Math.max(0, now - keepMs) || (now > 2000 && old < now - keepMs - 70))
       t.fail(`${old} at ${now}`);
   }
-  t.same(marked(marks, { last: 1, clusterMs: 10_000 }, 0), []);
+  t.same(withTimeMark(marks, { last: 1, clusterMs: 10_000 }, 0), []);
 });
 
 async function backupOf(state: KvState): Promise<Buffer> {
@@ -311,7 +311,7 @@ t.test('an entry never takes the place of one that nobody noted', async (t) => {
   t.same(await numbersOf(state, append('a', 'next'), append('a', 'next'), append('b', 'x')), [101, 102, 1]);
   await run(state, [delRange('', '')]);
   t.same(await numbersOf(state, append('a', 'next')), [103]);
-  const numbers = new NewNumbers(new JournalTable(), { owner: '', isReplica: false, level: 5 });
+  const numbers = new SequenceAllocator(new JournalTable(), { owner: '', isReplica: false, level: 5 });
   t.match(
     numbers.next(A, () => false),
     { code: 'KVD_BAD_REQUEST' },

@@ -9,7 +9,7 @@ import {
 } from '@kvd/protocol';
 import { test } from 'tap';
 import { CommandTally } from '../../src/running/apply/delete-ranges.js';
-import { Victims } from '../../src/running/apply/victims.js';
+import { DeleteSet } from '../../src/running/apply/delete-set.js';
 import type { KeyRange, RangeReader } from '../../src/database/ordered-store.js';
 import { KvState, MemoryContent, MemoryStore } from '../../src/index.js';
 import { putRecord } from '../../src/running/state/kv-record.js';
@@ -112,14 +112,14 @@ test('the level of the slot decides how many ranges its batch has, so an old log
 });
 
 test('the ranges of a transaction have limits together, which 4 deletions and 8 compares cannot reach', async (t) => {
-  const keys = new Victims();
+  const keys = new DeleteSet();
   const record = putRecord(bytes('k'), bytes(''), null, { revision: 1, lease: { id: 0 }, apartBytes: 512 });
   for (let i = 0; i < 100_000; i += 1) keys.add(String(i), record, false);
   const inSlot = { deleted: 0 };
   const [first, ...others] = Array.from({ length: 4 }, () => new CommandTally(inSlot));
   const range = deletion(0) as Extract<TxnOperation, { type: 'delete-range' }>;
   for (let i = 0; i < 4; i += 1) t.equal(first?.refusalOf(range, keys), null);
-  const one = new Victims();
+  const one = new DeleteSet();
   one.add('k', record);
   t.match(first?.refusalOf(range, one), { code: 'KVD_TOO_LARGE' });
   inSlot.deleted = 400_000;

@@ -10,7 +10,7 @@ import {
   STRICT_QUEUES_LEVEL,
   tokenIdOf,
   type TxnOperation,
-  type Used,
+  type TokenStorageUsage,
 } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
@@ -61,7 +61,7 @@ const txn = (...success: readonly TxnOperation[]): Command => ({
   success,
   failure: [],
 });
-const usedBy = ({ state }: Cluster, name: string): Used | undefined =>
+const usedBy = ({ state }: Cluster, name: string): TokenStorageUsage | undefined =>
   state.auth(tokenIdOf(name), WALL, false).tokens[0]?.used;
 const isRefused = (result: CommandResult): boolean => result.type === 'error' && isOverQuota(result);
 
@@ -179,7 +179,7 @@ for (const seed of [1, 2]) {
     for (const name of names) await cluster.as('root', create(name, prefixes, quota));
     /** Who wrote each key last, and how long its value is. */
     let keys = new Map<string, { by: string; length: number }>();
-    const count = (all: typeof keys, name: string): Used => {
+    const count = (all: typeof keys, name: string): TokenStorageUsage => {
       const own = [...all].filter(
         ([key, { by }]) => by === name && rights.get(name)?.includes(key.slice(0, 2)),
       );
@@ -204,7 +204,8 @@ for (const seed of [1, 2]) {
         operations.push(op.put(key, 'x'.repeat(length), lease > 0 ? { lease } : {}));
       }
       const [before, after] = [count(keys, name), count(next, name)];
-      const isOver = (unit: keyof Used, max: number): boolean => after[unit] > Math.max(max, before[unit]);
+      const isOver = (unit: keyof TokenStorageUsage, max: number): boolean =>
+        after[unit] > Math.max(max, before[unit]);
       const mustRefuse =
         name !== 'root' && (isOver('keys', quota.maxKeys) || isOver('bytes', quota.maxBytes));
       const result = await cluster.as(name, txn(...operations));

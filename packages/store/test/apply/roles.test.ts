@@ -4,7 +4,7 @@ import {
   type Command,
   LOGIN_KEY_BYTES,
   LOGIN_KEYS_MAX,
-  NO_MORE,
+  NO_EXTENDED_RIGHTS,
   NO_ORIGIN,
   OWN_TOKEN,
   RANGES_LEVEL,
@@ -29,7 +29,7 @@ const user = (name: string, password: string): Extract<Command, { type: 'token-c
   name,
   token: tokenIdOf(`nobody has this ${name} ${password}`),
   rights: { admin: false, grants: [], endsMs: 0, rate: 0 },
-  more: NO_MORE,
+  more: NO_EXTENDED_RIGHTS,
   password: { hash: 'slow', login: login(password) },
 });
 const role = (name: string): Command => ({ type: 'role-create', origin, role: name });

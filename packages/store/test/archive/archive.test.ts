@@ -6,21 +6,21 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import {
-  ArchiveFolder,
+  ArchiveDirectory,
   BackupWriter,
   baseName,
   bringBack,
   checkArchive,
   createMemoryState,
   encodeLogItem,
-  keepUpArchive,
+  maintainArchive,
   type KvState,
   type LogItem,
   lockArchive,
-  PartBuilder,
+  SegmentBuilder,
 } from '../../src/index.js';
-import { stretchesOf, wayTo } from '../../src/rescue/archive/timeline.js';
-import { surplusOf } from '../../src/rescue/archive/upkeep.js';
+import { recoveryWindowsOf, planRestore } from '../../src/rescue/archive/timeline.js';
+import { expiredFilesOf } from '../../src/rescue/archive/maintenance.js';
 import { StateModel } from '../../src/running/apply/model.js';
 import type { StateSnapshot } from '../../src/running/state/snapshot.js';
 import { apply, call, del, flush, put, scanAll, scratch, text } from '../helpers.js';
@@ -36,11 +36,11 @@ const HOUR = 3_600_000;
 /** A replica's state, and an archive that follows it. */
 class Followed {
   readonly state: KvState = createMemoryState();
-  readonly folder: ArchiveFolder;
+  readonly folder: ArchiveDirectory;
   #part = this.#begin();
 
   constructor(path: string) {
-    this.folder = new ArchiveFolder(path);
+    this.folder = new ArchiveDirectory(path);
   }
 
   /** Applies a batch that a leader with the ballot `counter`.1 proposed at this time. */
@@ -86,9 +86,9 @@ class Followed {
     await this.folder.write(baseName(writer.slot), parts);
   }
 
-  #begin(): PartBuilder {
+  #begin(): SegmentBuilder {
     const origin = { clusterId: CLUSTER, replicaId: 1, version: '1', firstSlot: 1 };
-    return new PartBuilder(encodeLogItem({ type: 'origin', ...origin }));
+    return new SegmentBuilder(encodeLogItem({ type: 'origin', ...origin }));
   }
 }
 
@@ -264,7 +264,7 @@ test('stretches: where the log has a gap, and which base a moment begins with', 
   const base = (slot: number) => ({ ...file, slot, revision: slot * 10, wallMs: slot * HOUR, version: '1' });
   // The first part is without a base, and 5 to 9 was joined from two others that are still there.
   const parts = [part(1, 2), part(4, 4), part(5, 6), part(5, 9), part(7, 9), part(20, 30, 0)];
-  const stretches = stretchesOf([base(4), base(8), base(25)], parts);
+  const stretches = recoveryWindowsOf([base(4), base(8), base(25)], parts);
   t.match(stretches, [
     {
       bases: [{ slot: 4 }, { slot: 8 }],
@@ -274,7 +274,8 @@ test('stretches: where the log has a gap, and which base a moment begins with', 
     },
     { bases: [{ slot: 25 }], lastSlot: 30 },
   ]);
-  const baseOf = (moment: { revision?: number; slot?: number }): number => wayTo(stretches, moment).base.slot;
+  const baseOf = (moment: { revision?: number; slot?: number }): number =>
+    planRestore(stretches, moment).base.slot;
   t.equal(baseOf({}), 25);
   t.equal(baseOf({ revision: 80 }), 4, 'commands without a revision may come before the base');
   t.equal(baseOf({ revision: 81 }), 8);
@@ -284,14 +285,14 @@ test('stretches: where the log has a gap, and which base a moment begins with', 
   t.throws(() => baseOf({ revision: 91 }), { kind: 'out-of-range', message: /revision 40 to 90.*and/ });
   t.throws(() => baseOf({ slot: 3 }), { message: /does not have/ });
   const behind = { ...base(8), wallMs: 0 };
-  t.same(surplusOf([base(4), behind], [], 2 * HOUR), [], 'a base by a clock of 1970 makes nothing old');
+  t.same(expiredFilesOf([base(4), behind], [], 2 * HOUR), [], 'a base by a clock of 1970 makes nothing old');
   t.same(
-    surplusOf([base(4), behind], [part(5, 9)], 5 * HOUR),
+    expiredFilesOf([base(4), behind], [part(5, 9)], 5 * HOUR),
     [],
     'the moments since then need the base before',
   );
-  t.match(stretchesOf([base(4)], [part(4, 7), part(6, 9)]), [{ lastSlot: 9 }], 'parts may overlap');
-  const quiet = stretchesOf([base(4)], [], { completeMs: 99 * HOUR, slot: 4, revision: 40 });
+  t.match(recoveryWindowsOf([base(4)], [part(4, 7), part(6, 9)]), [{ lastSlot: 9 }], 'parts may overlap');
+  const quiet = recoveryWindowsOf([base(4)], [], { completeMs: 99 * HOUR, slot: 4, revision: 40 });
   t.equal(quiet[0]?.completeMs, 99 * HOUR, 'time goes on without new slots');
 });
 
@@ -329,18 +330,18 @@ test('small parts in a row become one, and what is too old is forgotten', async 
     t.same(await contentOf(back.state), [`a=${revision}`]);
     await back.close();
   };
-  await keepUpArchive(folder, Number.POSITIVE_INFINITY);
+  await maintainArchive(folder, Number.POSITIVE_INFINITY);
   t.match(await folder.list(), { bases: { length: 2 }, parts: [{ first: 1, last: 71 }] });
   t.match(await checkArchive(folder, () => undefined), { damages: [], stretches: { length: 1 } });
   await check(9);
   await check(state.revision);
-  await keepUpArchive(folder, 1.5 * HOUR, 99 * HOUR);
+  await maintainArchive(folder, 1.5 * HOUR, 99 * HOUR);
   t.match(await folder.list(), { bases: { length: 2 } }, 'a clock that is days ahead deletes nothing');
-  await keepUpArchive(folder, 0, 2 * HOUR);
+  await maintainArchive(folder, 0, 2 * HOUR);
   t.match(await folder.list(), { bases: [{ slot: 69 }], parts: [{ last: 71 }] });
   await t.rejects(check(9), { message: /does not have revision 9: .*revision 68 to 70/ });
   await check(69);
-  await keepUpArchive(folder, 0);
+  await maintainArchive(folder, 0);
   t.match(await folder.list(), { bases: { length: 1 } }, 'the present is never forgotten');
 });
 

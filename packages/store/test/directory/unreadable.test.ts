@@ -18,7 +18,7 @@ import { setTimeout } from 'node:timers/promises';
 import t, { type Test, test } from 'tap';
 import { BadSectors, noBadSectors } from '../../../../test/support/bad-sectors.js';
 import { openDirectory } from '../../src/index.js';
-import { steadily } from '../../src/readable.js';
+import { withReadRetries } from '../../src/read-retry.js';
 import { BALLOT, call, entry, FOUNDING, flush, persist, put, run, scratch } from '../helpers.js';
 
 const skip = noBadSectors;
@@ -281,12 +281,12 @@ test('a read error that goes away is no damage', (t) => {
     if (times >= 0) throw new Error(message);
     return 'read';
   };
-  t.equal(steadily('x', failing(2, 'EIO: i/o error, read')), 'read');
+  t.equal(withReadRetries('x', failing(2, 'EIO: i/o error, read')), 'read');
   for (const message of [
     'EIO: i/o error, read',
     'Unknown system error -117: Unknown system error -117, read',
   ])
-    t.throws(() => steadily('x', failing(9, message)), {
+    t.throws(() => withReadRetries('x', failing(9, message)), {
       kind: 'damaged',
       message: `x cannot be read: ${message}`,
     });
@@ -295,6 +295,6 @@ test('a read error that goes away is no damage', (t) => {
     'EACCES: permission denied',
     'ENOSPC: no space left on device',
   ])
-    t.throws(() => steadily('x', failing(1, message)), { message, kind: undefined });
+    t.throws(() => withReadRetries('x', failing(1, message)), { message, kind: undefined });
   t.end();
 });

@@ -1,13 +1,17 @@
 /** What revisions did is encoded before a flush, and reads back as it was, whatever its size. Its size is measured. */
 import { test } from 'tap';
-import type { RevisionDone, RevisionPart, StoredEvent } from '../../src/running/history/history-records.js';
+import type {
+  CommittedRevision,
+  RevisionPart,
+  StoredEvent,
+} from '../../src/running/history/history-records.js';
 import { decodeRevisions, RECORD_EVENTS_MAX } from '../../src/running/history/history-records.js';
 import { HistoryMeter } from '../../src/running/history/history-meter.js';
 import { RevisionLog } from '../../src/running/history/revision-log.js';
 
 const EVENTS = [1, 1, 1, 127, 128, 129, 1, 300, 2, 1, 128, 1];
 
-function done(revision: number, count: number, keyBytes = 12): RevisionDone {
+function done(revision: number, count: number, keyBytes = 12): CommittedRevision {
   const events: StoredEvent[] = Array.from({ length: count }, (_, i) => ({
     kind: i % 3 === 2 ? 'delete' : 'put',
     key: `${i}`.padEnd(keyBytes, 'x'),
@@ -25,8 +29,8 @@ function done(revision: number, count: number, keyBytes = 12): RevisionDone {
 }
 
 /** Joins parts, which must come in order, into revisions. */
-function joined(parts: readonly RevisionPart[]): RevisionDone[] {
-  const result: { revision: number; note: RevisionDone['note']; events: StoredEvent[] }[] = [];
+function joined(parts: readonly RevisionPart[]): CommittedRevision[] {
+  const result: { revision: number; note: CommittedRevision['note']; events: StoredEvent[] }[] = [];
   for (const { revision, note, index, events } of parts) {
     if (index === 0) result.push({ revision, note, events: [] });
     const last = result.at(-1);

@@ -15,8 +15,8 @@ import {
 import { type Database, databaseAt, type Tables } from '../../src/leveldb/level-database.js';
 import { LevelRangeReader } from '../../src/leveldb/level-reader.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
-import { MemoryTable, memoryOf } from '../../src/leveldb/memory-table.js';
-import { isInOrder, partedVersions } from '../../src/leveldb/parted-versions.js';
+import { MemtableEstimate, memtableBytesOf } from '../../src/leveldb/memory-table.js';
+import { isInOrder, misorderedVersions } from '../../src/leveldb/misordered-versions.js';
 import { writeAheadFiles } from '../../src/leveldb/write-ahead-file.js';
 import { call, randomFrom, scratch } from '../helpers.js';
 
@@ -278,7 +278,7 @@ test('old values that came back under an earlier release are corrected when a st
     if (failure === null || wrong((i) => pairs.get(keyOf(i).toString()), now) !== null) continue;
     healed += 1;
     t.notOk(isInOrder(path), 'its tables were not read yet');
-    t.ok((await partedVersions(path))?.length, `seed ${seed}: ${failure}`);
+    t.ok((await misorderedVersions(path))?.length, `seed ${seed}: ${failure}`);
     const store = await LevelStore.open(path, OPTIONS);
     t.equal(
       wrong((i) => store.get(keyOf(i)), now),
@@ -293,7 +293,7 @@ test('old values that came back under an earlier release are corrected when a st
     );
     await call<void>((done) => store.close(done));
     t.ok(isInOrder(path), 'its tables are not read again');
-    t.same(await partedVersions(path), []);
+    t.same(await misorderedVersions(path), []);
     await (await unprotected(path)).close();
     t.notOk(isInOrder(path), 'unless an earlier release has opened it since');
   }
@@ -307,7 +307,7 @@ test('LevelDB replaces its memory table only when that may be full', async (t) =
     const path = scratch(t);
     const database = databaseAt(path, { ...OPTIONS, writeBufferBytes });
     await database.open();
-    const memory = new MemoryTable(writeBufferBytes);
+    const memory = new MemtableEstimate(writeBufferBytes);
     let [replaced, free, n] = [0, 0, 0];
     while (replaced < 3) {
       const [file] = writeAheadFiles(path).slice(-1);
@@ -326,7 +326,7 @@ test('LevelDB replaces its memory table only when that may be full', async (t) =
         replaced += 1;
         memory.replaced();
       } else if (!isForeseen) free += 1;
-      for (const { key, value } of batch) memory.add(memoryOf(key.length, value.length));
+      for (const { key, value } of batch) memory.add(memtableBytesOf(key.length, value.length));
     }
     const share = (16 * free) / n;
     t.ok(

@@ -13,10 +13,10 @@ import {
   WRITE_AHEAD_LEVEL,
 } from '../../src/index.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
-import { salvageLog } from '../../src/rescue/recover/salvage.js';
+import { salvageLog } from '../../src/rescue/recover/salvage-log.js';
 import { levelOptions } from '../../src/running/index.js';
 import { HEAD_KEY } from '../../src/running/log/log-records.js';
-import { DiskAheadFile, SECTOR_BYTES, sectorsOf, writesIn } from '../../src/running/log/ahead-file.js';
+import { DiskWalFile, SECTOR_BYTES, sectorsOf, writesIn } from '../../src/running/log/wal-file.js';
 import { formatSide } from '../../src/running/log/side-file.js';
 import {
   BALLOT,
@@ -188,7 +188,7 @@ test('without a head, salvage puts no old round over a later vote', async (t) =>
   await call<void>((done) => store.batch([{ key: HEAD_KEY, value: Buffer.from('damaged') }], done));
   store.batch = () => t.fail('a damaged database may refuse writes');
   const found: LogEntry[] = [];
-  const file = new DiskAheadFile(join(path, 'log'));
+  const file = new DiskWalFile(join(path, 'log'));
   await call((done) => salvageLog(store, file, 2, (each) => found.push(each), done));
   t.ok(contents(found).join() === `${large},a,only in the file`);
   await call<void>((done) => store.close(done));
@@ -196,9 +196,9 @@ test('without a head, salvage puts no old round over a later vote', async (t) =>
 
 test('only a file that is not there is missing', (t) => {
   const folder = scratch(t);
-  t.equal(new DiskAheadFile(folder).read(), null);
+  t.equal(new DiskWalFile(folder).read(), null);
   symlinkSync('AHEAD', join(folder, 'AHEAD'));
-  t.throws(() => new DiskAheadFile(folder).read(), { code: 'ELOOP' });
+  t.throws(() => new DiskWalFile(folder).read(), { code: 'ELOOP' });
   t.end();
 });
 

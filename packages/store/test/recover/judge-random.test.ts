@@ -15,7 +15,7 @@ import {
   ZERO_BALLOT,
 } from '@kvd/paxos';
 import t from 'tap';
-import { type Judgement, judge, type SurvivorLog } from '../../src/rescue/recover/judge.js';
+import { type LogAnalysis, judge, type SurvivorLog } from '../../src/rescue/recover/log-analysis.js';
 import { randomFrom } from '../helpers.js';
 
 const RUNS = 4_000;
@@ -166,7 +166,7 @@ function valueOf({ value }: LogEntry): string {
 }
 
 /** Returns where the verdicts contradict the truth. */
-function contradictions(run: Run, logs: readonly SurvivorLog[], judgement: Judgement): string[] {
+function contradictions(run: Run, logs: readonly SurvivorLog[], judgement: LogAnalysis): string[] {
   const { truth } = run;
   const wrong: string[] = [];
   for (const { slot, verdict, entry, unseen, acknowledged } of judgement.slots) {

@@ -3,7 +3,7 @@
  */
 import type { Ballot, Configuration, ConfigurationAt, LogEntry, Member, Value } from '@kvd/paxos';
 import t from 'tap';
-import { type Judgement, judge, type SurvivorLog } from '../../src/rescue/recover/judge.js';
+import { type LogAnalysis, judge, type SurvivorLog } from '../../src/rescue/recover/log-analysis.js';
 
 const ALPHA = 4;
 const CLUSTER = 'c'.repeat(32);
@@ -66,7 +66,7 @@ function log(id: number, entries: readonly LogEntry[], more: LogOf = {}): Surviv
  * Writes a verdict as `11:may-be-chosen=b!`: slot, verdict, value to keep, and `!` if an unseen value may be
  * chosen.
  */
-function told(judgement: Judgement): string[] {
+function told(judgement: LogAnalysis): string[] {
   return judgement.slots.map(({ slot, verdict, entry, unseen, acknowledged }) => {
     const held = entry?.value.type === 'batch' ? `=${Buffer.from(entry.value.bytes).toString()}` : '';
     return `${slot}:${verdict}${held}${unseen ? '!' : ''}${acknowledged ? '' : ' never acknowledged'}`;
@@ -77,7 +77,7 @@ interface Case {
   readonly name: string;
   readonly logs: readonly SurvivorLog[];
   readonly slots: readonly string[];
-  readonly unseen: Judgement['unseen'];
+  readonly unseen: LogAnalysis['unseen'];
   readonly keepThrough: number;
   readonly provenThrough?: number;
 }

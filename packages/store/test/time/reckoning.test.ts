@@ -1,7 +1,7 @@
 /** The last change before a moment, by clocks that were wrong for a while. */
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { Reckoning, type Stamp } from '../../src/running/time/reckoning.js';
+import { TimeIndex, type ClockStamp } from '../../src/running/time/time-index.js';
 
 const SECOND = 1_000;
 const MINUTE = 60 * SECOND;
@@ -12,7 +12,7 @@ const BEGIN = Date.parse('2026-01-31T12:00:00Z');
 class Timeline {
   nowMs = BEGIN;
   #clusterMs = 1_500;
-  readonly stamps: Stamp[] = [];
+  readonly stamps: ClockStamp[] = [];
   /** When the changes were really made. */
   readonly madeMs: number[] = [];
 
@@ -41,17 +41,17 @@ class Timeline {
     return this;
   }
 
-  get now(): Stamp {
+  get now(): ClockStamp {
     return { clusterMs: Math.floor(this.#clusterMs), wallMs: this.nowMs };
   }
 
   /** When the changes were made that are found for this moment. */
-  at(atMs: number, others: readonly Stamp[] = [this.now]): (number | undefined)[] {
-    return new Reckoning(this.stamps, others).changesAt(atMs).map((index) => this.madeMs[index]);
+  at(atMs: number, others: readonly ClockStamp[] = [this.now]): (number | undefined)[] {
+    return new TimeIndex(this.stamps, others).changesAt(atMs).map((index) => this.madeMs[index]);
   }
 
   /** Asks for a moment after each change: it has to be found alone. */
-  mustFindAll(t: Test, name: string, others?: readonly Stamp[]): void {
+  mustFindAll(t: Test, name: string, others?: readonly ClockStamp[]): void {
     const wrong = this.madeMs.filter((madeMs, i) => {
       const nextMs = this.madeMs[i + 1] ?? this.nowMs;
       // Where one clock follows another, nobody knows it to the second.
@@ -118,7 +118,7 @@ test('changes of which only the wall clock is known', async (t) => {
     .work(HOUR, 5 * MINUTE);
   const stamps = old.stamps.map(({ wallMs }) => ({ clusterMs: 0, wallMs }));
   const atMs = BEGIN + 10.5 * MINUTE;
-  const found = new Reckoning(stamps, [old.now]).changesAt(atMs);
+  const found = new TimeIndex(stamps, [old.now]).changesAt(atMs);
   t.same(
     found.map((index) => old.madeMs[index]),
     [BEGIN + 10 * MINUTE],

@@ -21,7 +21,7 @@ const BEGIN_MS = 100;
 /** After an interruption, in-flight operations get only this long to finish. */
 const DRAIN_AFTER_STOP_MS = 1_000;
 /** Keys per range deletion. Replicas serve no other requests while they apply one. */
-const DELETED_AT_ONCE = 1_000;
+const DELETE_BATCH_KEYS = 1_000;
 
 export class Bench {
   readonly keys: KeySpace;
@@ -136,10 +136,10 @@ export class Bench {
     let from = 0;
     progress.begin({ name: 'removing', total: keys.end, done: () => from });
     try {
-      for (; from < keys.end; from += DELETED_AT_ONCE)
+      for (; from < keys.end; from += DELETE_BATCH_KEYS)
         await client.deleteRange({
           from: keys.name(from),
-          to: keys.name(Math.min(keys.end, from + DELETED_AT_ONCE)),
+          to: keys.name(Math.min(keys.end, from + DELETE_BATCH_KEYS)),
         });
       if (setting.workload.mix.append === undefined) return;
       // The journal is emptied but not deleted, because all runs share it.

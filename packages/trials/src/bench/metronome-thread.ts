@@ -3,12 +3,12 @@
  * handled the previous one.
  */
 import { parentPort, workerData } from 'node:worker_threads';
-import { hrtimeMs, type MetronomePlan, STOPPED, TICK_UNDER_WAY } from './metronome.js';
+import { hrtimeMs, type MetronomePlan, STOPPED, TICK_IN_FLIGHT } from './metronome.js';
 
 const { state, firstMs, periodMs } = workerData as MetronomePlan;
 
 for (let dueMs = firstMs; sleptUntil(dueMs); dueMs = nextDueMs(dueMs)) {
-  if (Atomics.compareExchange(state, TICK_UNDER_WAY, 0, 1) === 0) parentPort?.postMessage(null);
+  if (Atomics.compareExchange(state, TICK_IN_FLIGHT, 0, 1) === 0) parentPort?.postMessage(null);
 }
 
 /** Returns false when it was stopped. */

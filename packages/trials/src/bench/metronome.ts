@@ -9,7 +9,7 @@ const PERIOD_MS_MIN = 0.25;
 
 /** Indices into the memory that is shared with the thread. */
 export const STOPPED = 0;
-export const TICK_UNDER_WAY = 1;
+export const TICK_IN_FLIGHT = 1;
 
 export interface MetronomePlan {
   readonly state: Int32Array;
@@ -31,7 +31,7 @@ export class Metronome {
     };
     this.thread = new Worker(new URL('./metronome-thread.js', import.meta.url), { workerData: plan });
     this.thread.on('message', () => {
-      Atomics.store(this.state, TICK_UNDER_WAY, 0);
+      Atomics.store(this.state, TICK_IN_FLIGHT, 0);
       onTick();
     });
   }

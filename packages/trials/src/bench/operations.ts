@@ -6,7 +6,7 @@ import { compare, type KvdClient, op } from '@kvd/client';
 import { type KeySpace, keyChoice } from './keys.js';
 import type { Values } from './values.js';
 import type { Watchers } from './watchers.js';
-import type { Asked, Workload } from './workloads.js';
+import type { ClientOperationKind, Workload } from './workloads.js';
 
 /** The journal that the workload `append` writes to. */
 export const JOURNAL = 'bench';
@@ -25,7 +25,7 @@ export function makeOperations(
   values: Values,
   random: () => number,
   watchers: Watchers,
-): Readonly<Record<Asked, Operation>> {
+): Readonly<Record<ClientOperationKind, Operation>> {
   const choose = keyChoice(workload.distribution, keys, random);
   const key = (): string => keys.name(choose());
   /** A put whose value contains its start time, so that watchers can measure the delay. */

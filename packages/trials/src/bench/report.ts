@@ -15,7 +15,7 @@ export interface Target {
 }
 
 /** Metadata about a run, in addition to its measurements. */
-export interface RunFacts extends Measured {
+export interface BenchRunInfo extends Measured {
   readonly target: Target;
   readonly consistency: string;
   /** The prefix of its keys. */
@@ -42,7 +42,11 @@ export interface Measured {
 const BUSY_CPU = 0.9;
 
 /** Formats the result as one JSON object. The top-level figures cover all operations, or for `watch`, its events. */
-export function benchFields(setting: BenchSetting, facts: RunFacts, meter: Meter): Record<string, unknown> {
+export function benchFields(
+  setting: BenchSetting,
+  facts: BenchRunInfo,
+  meter: Meter,
+): Record<string, unknown> {
   const { workload, rate, durationMs, count, watchers, ...given } = setting;
   return {
     workload: workload.name,
@@ -70,7 +74,7 @@ export function benchFields(setting: BenchSetting, facts: RunFacts, meter: Meter
 }
 
 /** Formats the result as human-readable text. */
-export function benchText(setting: BenchSetting, facts: RunFacts, meter: Meter): string {
+export function benchText(setting: BenchSetting, facts: BenchRunInfo, meter: Meter): string {
   const lines = [
     headline(setting, facts),
     `measured for ${seconds(meter.measuredMs)} after ${seconds(setting.warmUpMs)} of warm-up${
@@ -93,7 +97,7 @@ export function benchText(setting: BenchSetting, facts: RunFacts, meter: Meter):
   return lines.join('\n');
 }
 
-function headline(setting: BenchSetting, { target, consistency }: RunFacts): string {
+function headline(setting: BenchSetting, { target, consistency }: BenchRunInfo): string {
   const { workload, rate, inFlight, connections, keys, valueBytes, watchers, seed } = setting;
   const { replicas, reachable, leader, versions } = target;
   const loop = rate === null ? 'closed loop' : `open loop, ${number(rate)} a second`;

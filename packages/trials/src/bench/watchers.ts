@@ -1,7 +1,7 @@
 /** Watches all keys of a run. Each event is measured from the start of its put, which the value contains. */
 import type { KvdClient, Watch } from '@kvd/client';
 import { once } from 'node:events';
-import { NotBegun } from '../index.js';
+import { TrialSetupError } from '../index.js';
 import type { Meter } from './meter.js';
 import { stampOf } from './values.js';
 
@@ -17,7 +17,7 @@ export class Watchers {
   /**
    * Resolves once the cluster has started `count` watches, or when `stop` aborts.
    *
-   * @throws `NotBegun` if that takes longer than `timeoutMs`; KvdError if the cluster rejects a watch
+   * @throws `TrialSetupError` if that takes longer than `timeoutMs`; KvdError if the cluster rejects a watch
    */
   async open(
     clients: readonly KvdClient[],
@@ -38,7 +38,7 @@ export class Watchers {
       fired(AbortSignal.any([stop, AbortSignal.timeout(timeoutMs)])),
     ]);
     if (all === undefined && !stop.aborted)
-      throw new NotBegun(`not all watches began within ${timeoutMs} ms`);
+      throw new TrialSetupError(`not all watches began within ${timeoutMs} ms`);
   }
 
   /** Notes an acknowledged put, whose revision every watcher must see. */

@@ -8,13 +8,13 @@ import type { Distribution } from './keys.js';
 /** An `event` is a watch event delivered to a watcher. All other kinds are operations that a client runs. */
 export const KINDS = ['put', 'get', 'append', 'txn', 'insert', 'scan', 'read-modify-write', 'event'] as const;
 export type Kind = (typeof KINDS)[number];
-export type Asked = Exclude<Kind, 'event'>;
+export type ClientOperationKind = Exclude<Kind, 'event'>;
 
 export interface Workload {
   readonly name: WorkloadName;
   readonly about: string;
   /** The share of each operation. They add up to 1. */
-  readonly mix: Readonly<Partial<Record<Asked, number>>>;
+  readonly mix: Readonly<Partial<Record<ClientOperationKind, number>>>;
   readonly distribution: Distribution;
   /** The default of --value-size. */
   readonly valueBytes: number;
@@ -69,8 +69,8 @@ export function workloadOf(name: WorkloadName, reads: number | undefined): Workl
 }
 
 /** Returns a function that chooses the next operation. */
-export function mixer(mix: Workload['mix'], random: () => number): () => Asked {
-  const kinds = KINDS.filter((kind): kind is Asked => kind !== 'event' && (mix[kind] ?? 0) > 0);
+export function mixer(mix: Workload['mix'], random: () => number): () => ClientOperationKind {
+  const kinds = KINDS.filter((kind): kind is ClientOperationKind => kind !== 'event' && (mix[kind] ?? 0) > 0);
   const [only, ...others] = kinds;
   if (only === undefined) throw new Error('a mix of nothing');
   if (others.length === 0) return () => only;

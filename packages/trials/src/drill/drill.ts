@@ -3,10 +3,10 @@
  * what must hold afterward.
  */
 import type { Effect } from './cluster/link-proxy.js';
-import type { Stage } from './stage.js';
+import type { Stage } from './drill-context.js';
 
 /** Thrown by `prepare` if this machine does not support the drill, which is then skipped. */
-export class NotHere extends Error {}
+export class DrillUnsupportedError extends Error {}
 
 export interface DrillRow {
   readonly name: string;
@@ -24,7 +24,7 @@ export interface DrillRow {
   readonly whyNot?: () => string | null;
   /**
    * Runs before the replicas start.
-   * @throws `NotHere`
+   * @throws `DrillUnsupportedError`
    */
   readonly prepare?: (stage: Stage) => void;
   /** Injects the fault until the drill's time is up, and at least once. */

@@ -8,7 +8,7 @@ import { DISKS } from './drills/disks.js';
 import { LINKS } from './drills/links.js';
 import { MEMBERS } from './drills/members.js';
 import { PROCESSES } from './drills/processes.js';
-import { PROGRAMS } from './drills/programs.js';
+import { PROGRAMS } from './drills/applications.js';
 import { PROPOSERS } from './drills/proposers.js';
 
 export { Templates } from './cluster/templates.js';

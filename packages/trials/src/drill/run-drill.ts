@@ -11,11 +11,11 @@ import { messageOf } from '../words.js';
 import { DrillCluster } from './cluster/drill-cluster.js';
 import { EFFECTS } from './cluster/link-proxy.js';
 import type { Templates } from './cluster/templates.js';
-import { type Drill, NotHere } from './drill.js';
+import { type Drill, DrillUnsupportedError } from './drill.js';
 import { staleScan } from './load/drill-client.js';
 import { OWN_PREFIX, SHARED_PREFIX } from './load/workload.js';
 import type { DrillResult, DrillSetting, FinishedDrill } from './report/result.js';
-import { Stage, type StageOptions } from './stage.js';
+import { Stage, type DrillContextOptions } from './drill-context.js';
 
 /** The longest tolerated unavailability of a cluster whose majority is always up and connected. */
 const GAP_MS_MAX = 5_000;
@@ -27,13 +27,13 @@ const PROGRESS_MS = 200;
 /** A replica logs this when the state hashes of the others show that its state has diverged. */
 const DIVERGED = '"event":"state-diverged"';
 
-export interface RunOptions extends StageOptions {
+export interface RunOptions extends DrillContextOptions {
   /** The parent of the drill's scratch directory, which is removed when the drill passes. */
   readonly dir: string;
   readonly templates: Templates;
 }
 
-/** @throws `NotBegun` if no cluster can be founded for the template */
+/** @throws `TrialSetupError` if no cluster can be founded for the template */
 export async function runDrill(
   drill: Drill,
   setting: DrillSetting,
@@ -49,9 +49,9 @@ export async function runDrill(
   try {
     await network.open(cluster.ids, (id) => cluster.address(id), stage.random);
     drill.prepare?.(stage);
-    finished = await judge(drill, stage, await play(drill, stage, template.dir));
+    finished = await checkDrill(drill, stage, await injectFaultsUnderLoad(drill, stage, template.dir));
   } catch (error) {
-    if (!(error instanceof NotHere)) throw error;
+    if (!(error instanceof DrillUnsupportedError)) throw error;
     return { ...setting, verdict: 'skipped', reason: error.message };
   } finally {
     await load.close();
@@ -68,13 +68,13 @@ export async function runDrill(
  * Injects the faults under load, then clears them. Returns the time at which the load began and the time at which all
  * clients were served again.
  */
-async function play(
+async function injectFaultsUnderLoad(
   drill: Drill,
   stage: Stage,
   templateDir: string,
 ): Promise<[fromMs: number, toMs: number]> {
   const { cluster, network, load } = stage;
-  const brokeOff = (error: unknown): void =>
+  const onAborted = (error: unknown): void =>
     stage.check('the drill was done', false, `it broke off: ${messageOf(error)}`);
   let loadedMs = 0;
   let progress: NodeJS.Timeout | undefined;
@@ -98,11 +98,11 @@ async function play(
     }
     stage.check('the drill was done', true, `${stage.injections.length} injections`);
   } catch (error) {
-    brokeOff(error);
+    onAborted(error);
   }
   try {
     const endedMs = await recover(stage);
-    await drill.examine?.(stage).catch(brokeOff);
+    await drill.examine?.(stage).catch(onAborted);
     await load.stop();
     return [loadedMs, endedMs];
   } finally {
@@ -127,7 +127,7 @@ async function recover(stage: Stage): Promise<number> {
   return stage.now;
 }
 
-async function judge(
+async function checkDrill(
   drill: Drill,
   stage: Stage,
   [loadedMs, tookMs]: [number, number],

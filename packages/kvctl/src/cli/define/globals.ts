@@ -16,17 +16,17 @@ export type GlobalOption = (typeof GLOBALS)[number];
  * The option sets of commands that connect to replicas, that read, and that write, followed by the same sets for
  * commands that take keys.
  */
-export const ASKS: readonly GlobalOption[] = ['endpoints', ...TLS, 'timeout'];
-export const READS: readonly GlobalOption[] = [...ASKS, 'consistency'];
-export const CHANGES: readonly GlobalOption[] = [...ASKS, 'principal', 'reason'];
-export const ASKS_KEYS: readonly GlobalOption[] = [...ASKS, ...KEYS];
+export const CONNECTS: readonly GlobalOption[] = ['endpoints', ...TLS, 'timeout'];
+export const READS: readonly GlobalOption[] = [...CONNECTS, 'consistency'];
+export const CHANGES: readonly GlobalOption[] = [...CONNECTS, 'principal', 'reason'];
+export const CONNECTS_KEYS: readonly GlobalOption[] = [...CONNECTS, ...KEYS];
 export const READS_KEYS: readonly GlobalOption[] = [...READS, ...KEYS];
 export const CHANGES_KEYS: readonly GlobalOption[] = [...CHANGES, ...KEYS];
 
 /** An option whose value is determined automatically if it is omitted. */
 export const AUTO: Options = { default: 'auto', requiresArg: true };
 
-const given = (describe: string, fallback?: string): Options => ({
+const stringOption = (describe: string, fallback?: string): Options => ({
   type: 'string',
   requiresArg: true,
   default: fallback,
@@ -36,23 +36,23 @@ const given = (describe: string, fallback?: string): Options => ({
 /** A function, because the environment may change before the command line is parsed. */
 const options = (): Readonly<Record<GlobalOption | 'output' | 'token-file', Options>> => ({
   endpoints: {
-    ...given(
+    ...stringOption(
       `ask these replicas, HOST:PORT,…; one is enough [KVCTL_ENDPOINTS, or ${DEFAULT_ENDPOINT}]`,
       process.env.KVCTL_ENDPOINTS || DEFAULT_ENDPOINT,
     ),
     alias: 'e',
   },
-  'tls-ca': given(
+  'tls-ca': stringOption(
     'connect by TLS, to replicas with a certificate of the CA in this file [KVCTL_TLS_CA]',
     process.env.KVCTL_TLS_CA,
   ),
-  'tls-cert': given(
+  'tls-cert': stringOption(
     'show the replicas the certificate in this file [KVCTL_TLS_CERT]',
     process.env.KVCTL_TLS_CERT,
   ),
-  'tls-key': given('with the key in this file [KVCTL_TLS_KEY]', process.env.KVCTL_TLS_KEY),
+  'tls-key': stringOption('with the key in this file [KVCTL_TLS_KEY]', process.env.KVCTL_TLS_KEY),
   output: {
-    ...given('print text for people, or json for programs: one object a line [text]', 'text'),
+    ...stringOption('print text for people, or json for programs: one object a line [text]', 'text'),
     alias: 'o',
     choices: ['text', 'json'],
   },
@@ -61,19 +61,19 @@ const options = (): Readonly<Record<GlobalOption | 'output' | 'token-file', Opti
     1,
     TIMEOUT_MS_MAX,
   ).yargs('--timeout'),
-  'token-file': given('show the token in this file [KVCTL_TOKEN has the token itself]'),
+  'token-file': stringOption('show the token in this file [KVCTL_TOKEN has the token itself]'),
   consistency: {
-    ...given(
+    ...stringOption(
       'read linearizable, or stale: without a majority, perhaps an older state [linearizable]',
       'linearizable',
     ),
     choices: ['linearizable', 'stale'],
   },
-  principal: given(
+  principal: stringOption(
     "name the author of changes in the history; '' names nobody [KVCTL_PRINCIPAL, or USER@HOST]",
     process.env.KVCTL_PRINCIPAL,
   ),
-  reason: given('note the reason for changes in the history'),
+  reason: stringOption('note the reason for changes in the history'),
   hex: { type: 'boolean', describe: 'take keys and values as hex, and list those that are no text so' },
   base64: { type: 'boolean', describe: 'take keys and values as base64' },
 });

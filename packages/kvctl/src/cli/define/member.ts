@@ -3,8 +3,8 @@ import { MEMBERS_MAX, type MemberChange } from '@kvd/protocol';
 import { usage } from '../../errors.js';
 import { flag, maybe, secondsAsMs, wholeNumber } from '../option-kinds.js';
 import { REPLICA_ID_MAX } from '../peers.js';
-import { command, type Kind, late, type AnyRow, type Rows } from '../table.js';
-import { ASKS } from './globals.js';
+import { command, type OptionKind, late, type AnyCommandRow, type CommandRows } from '../table.js';
+import { CONNECTS } from './globals.js';
 
 const members = () => import('../../commands/members.js');
 
@@ -36,7 +36,7 @@ const CHANGE_NAMES = Object.keys(CHANGES) as ChangeName[];
 
 const learner = flag('keep it a learner (only with add)');
 const force = flag('change it even if no quorum can be reached afterwards; unsafe changes stay refused');
-const wait: Kind<number> = {
+const wait: OptionKind<number> = {
   yargs: () => ({
     default: DEFAULT_WAIT_SECONDS,
     describe: `wait this many seconds until it is done, then exit with 1; --no-wait: do not wait [${DEFAULT_WAIT_SECONDS}]`,
@@ -44,11 +44,11 @@ const wait: Kind<number> = {
   }),
 };
 
-function changeRow(name: ChangeName): AnyRow {
+function changeRow(name: ChangeName): AnyCommandRow {
   const operands = CHANGES[name].words.match(/\w+/g) ?? [];
   return command({
     about: CHANGES[name].about,
-    uses: ASKS,
+    uses: CONNECTS,
     has: { force, wait, ...(name === 'add' && { learner }) },
     more: DETAILS[name] ?? '',
     run: async (context, args) => {
@@ -59,16 +59,16 @@ function changeRow(name: ChangeName): AnyRow {
   });
 }
 
-export const MEMBER: Rows = {
+export const MEMBER: CommandRows = {
   'member list': command({
     about: 'list the members and what the cluster survives',
-    uses: ASKS,
+    uses: CONNECTS,
     more: 'Replicas that wait to be added are listed, too.',
     run: late(members, 'memberList'),
   }),
   'member plan [change] [id] [new]': command({
     about: 'explain what a change would do',
-    uses: ASKS,
+    uses: CONNECTS,
     has: {
       change: maybe(`one of ${CHANGE_NAMES.join(', ')}`),
       id: maybe('its first operand, as in: plan remove 3'),
@@ -105,7 +105,7 @@ export function readChange(words: readonly string[], isLearner: boolean): Member
 
 function changeOf(name: string, words: readonly string[], isLearner: boolean): MemberChange {
   const replica = (index: number): number => wholeNumber('replica', words[index], 1, REPLICA_ID_MAX);
-  const [least, most] = countsOf(name);
+  const [least, most] = operandCountsOf(name);
   if (words.length < least || words.length > most)
     throw usage(`${name} takes ${CHANGES[name as ChangeName].words}`);
   switch (name as ChangeName) {
@@ -137,7 +137,7 @@ function changeOf(name: string, words: readonly string[], isLearner: boolean): M
  * The minimum and maximum number of operands of a change.
  * @throws CliError usage if there is no such change
  */
-function countsOf(name: string): [least: number, most: number] {
+function operandCountsOf(name: string): [least: number, most: number] {
   if (!CHANGE_NAMES.includes(name as ChangeName))
     throw usage(`there is no change '${name}'; the changes are ${CHANGE_NAMES.join(', ')}`);
   const { words } = CHANGES[name as ChangeName];

@@ -14,8 +14,8 @@ import {
   text,
   wholeNumber,
 } from '../option-kinds.js';
-import { command, late, type Rows } from '../table.js';
-import { ASKS, CHANGES, CHANGES_KEYS, READS } from './globals.js';
+import { command, late, type CommandRows } from '../table.js';
+import { CONNECTS, CHANGES, CHANGES_KEYS, READS } from './globals.js';
 
 const SECONDS_MAX = 366 * 86_400;
 const ATTEMPTS_MAX = 1_000_000;
@@ -32,7 +32,7 @@ const seconds = (describe: string, minMs = 0) =>
   read(describe, (given, option) => secondsAsMs(option, given, minMs, SECONDS_MAX * 1_000));
 
 /** Job options shared by `queue add` and `queue schedule`. */
-const terms = {
+const jobOptions = {
   attempts: number('begin it this many times before it counts as failed [3]', 1, ATTEMPTS_MAX),
   backoff: seconds(
     'wait this many seconds before the second attempt, and twice as long before each next [1]',
@@ -59,7 +59,7 @@ const rate = readOr('JOBS/SECONDS, as 10/1; or none', undefined, (given) => {
   };
 });
 
-export const QUEUE: Rows = {
+export const QUEUE: CommandRows = {
   'queue add <name> <data>': command({
     about: 'add a job, and print its id',
     uses: CHANGES_KEYS,
@@ -68,13 +68,13 @@ export const QUEUE: Rows = {
       data,
       id: maybe('name the job: while there is one with this id, none is added'),
       delay: seconds('do not begin it before this many seconds have passed'),
-      ...terms,
+      ...jobOptions,
     },
     run: late(queue, 'queueAdd'),
   }),
   'queue work <name> [program]': command({
     about: 'run a program for each job',
-    uses: ASKS,
+    uses: CONNECTS,
     has: {
       name,
       program,
@@ -148,14 +148,14 @@ export const QUEUE: Rows = {
   }),
   'queue schedule <name> <id> <cron> <data>': command({
     about: 'add a job again and again',
-    uses: ASKS,
+    uses: CONNECTS,
     has: {
       name,
       id: schedule,
       cron: text("a cron expression, as '0 7 * * 1-5'; or an interval in seconds, as 90s"),
       data,
       'time-zone': maybe('the IANA time zone of the cron expression, as Europe/Berlin [UTC]'),
-      ...terms,
+      ...jobOptions,
     },
     run: late(queue, 'queueSchedule'),
   }),

@@ -17,7 +17,7 @@ import {
   secondsAsMs,
   text,
 } from '../option-kinds.js';
-import { command, late, type Rows } from '../table.js';
+import { command, late, type CommandRows } from '../table.js';
 import { AUTO, READS } from './globals.js';
 
 const DAY_SECONDS = 86_400;
@@ -44,7 +44,7 @@ function timeLimitOf(given: string): number {
   throw usage(`--time-limit: '${given}' is not a number of seconds up to ${DAY_SECONDS}`);
 }
 
-export const TRIALS: Rows = {
+export const TRIALS: CommandRows = {
   'drill list': command({
     about: 'explain every drill in a sentence',
     uses: [],

@@ -11,50 +11,50 @@ import { reasonOf, type Revision } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
 import { asPromise } from '../../as-promise.js';
 import { ArchiveError, BackupError } from '../../errors.js';
-import { type Stamp, uncertainText } from '../../running/index.js';
+import { type ClockStamp, ambiguousTimeMessage } from '../../running/index.js';
 import { BackupDecoder } from '../backup/backup-decoder.js';
-import { type BackupProgress, checkBackup, termsOf } from '../backup/backup-source.js';
+import { type BackupProgress, checkBackup, inheritedSettingsOf } from '../backup/backup-source.js';
 import { seedDirectories, type SeededCluster, type SeedMember } from '../seed/seed-directories.js';
 import { DEFAULT_REVISION_STEP, SLOT_STEP } from '../seed/seed-state.js';
-import { ArchiveFolder, type BaseName, isMissing, type PartName } from './folder.js';
+import { ArchiveDirectory, type BaseBackupName, isMissing, type SegmentName } from './archive-directory.js';
 import { slotsAt } from './log-times.js';
-import { endOfPart, readPart } from './parts.js';
-import { replayArchive, type Replayed } from './replay.js';
+import { endOfSegment, readSegment } from './segments.js';
+import { replayArchive, type ArchiveReplayResult } from './replay.js';
 import {
-  type Base,
+  type BaseBackup,
   highest,
-  type Moment,
-  type Part,
-  type Stretch,
-  stretchesOf,
-  type Way,
-  wayTo,
+  type RecoveryTarget,
+  type ArchiveSegment,
+  type RecoveryWindow,
+  recoveryWindowsOf,
+  type RestorePlan,
+  planRestore,
 } from './timeline.js';
-import { joinParts, partsToJoin, surplusOf } from './upkeep.js';
+import { mergeSegments, segmentsToMerge, expiredFilesOf } from './maintenance.js';
 
-interface Damage {
+interface DamagedFile {
   readonly name: string;
   readonly reason: string;
 }
 
 export interface ArchiveReport {
   readonly clusterId: ClusterId;
-  readonly stretches: readonly Stretch[];
+  readonly stretches: readonly RecoveryWindow[];
   /** Unusable files. `readArchive()` detects damage only at the start or end of a file. */
-  readonly damages: readonly Damage[];
+  readonly damages: readonly DamagedFile[];
   readonly bytes: number;
   /** All usable files, including those outside any recovery window. */
-  readonly bases: readonly Base[];
-  readonly parts: readonly Part[];
+  readonly bases: readonly BaseBackup[];
+  readonly parts: readonly ArchiveSegment[];
 }
 
 /** @throws ArchiveError no-archive, newer-format */
-export function readArchive(folder: ArchiveFolder): Promise<ArchiveReport> {
-  return whileItChanges(() => readOnce(folder));
+export function readArchive(folder: ArchiveDirectory): Promise<ArchiveReport> {
+  return retryIfFileRemoved(() => readOnce(folder));
 }
 
 /** Retries if `archive run` has just merged some files, which would look like a gap. */
-async function whileItChanges<T>(read: () => Promise<T>): Promise<T> {
+async function retryIfFileRemoved<T>(read: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
       return await read();
@@ -64,14 +64,14 @@ async function whileItChanges<T>(read: () => Promise<T>): Promise<T> {
   }
 }
 
-async function readOnce(folder: ArchiveFolder): Promise<ArchiveReport> {
+async function readOnce(folder: ArchiveDirectory): Promise<ArchiveReport> {
   const clusterId = await folder.clusterId();
   if (clusterId === null) throw new ArchiveError('no-archive', `there is no archive in ${folder.path}`);
   const names = await folder.list();
-  const damages: Damage[] = [];
+  const damages: DamagedFile[] = [];
   const usable = async <N extends { name: string }, T>(
     files: readonly N[],
-    read: (folder: ArchiveFolder, file: N) => Promise<T>,
+    read: (folder: ArchiveDirectory, file: N) => Promise<T>,
   ): Promise<T[]> => {
     const found: T[] = [];
     for (const file of files) {
@@ -87,7 +87,7 @@ async function readOnce(folder: ArchiveFolder): Promise<ArchiveReport> {
   const bases = await usable(names.bases, readBase);
   const parts = await usable(names.parts, readEnd);
   const bytes = [...bases, ...parts].reduce((sum, each) => sum + each.bytes, 0);
-  const stretches = stretchesOf(bases, parts, await folder.progress());
+  const stretches = recoveryWindowsOf(bases, parts, await folder.progress());
   return { clusterId, stretches, damages, bytes, bases, parts };
 }
 
@@ -96,18 +96,18 @@ async function readOnce(folder: ArchiveFolder): Promise<ArchiveReport> {
  * must hold the lock. The current time is capped at the latest time that the replicas reported, so that a fast local
  * clock cannot cause the archive to be deleted.
  */
-export async function keepUpArchive(
-  folder: ArchiveFolder,
+export async function maintainArchive(
+  folder: ArchiveDirectory,
   keepMs: number,
   nowMs = Date.now(),
 ): Promise<Slot> {
   const { bases, parts, stretches } = await readArchive(folder);
   const newestMs = Math.max(highest(bases, 'wallMs'), highest(parts, 'latestMs'));
-  const surplus = surplusOf(bases, parts, Math.min(nowMs, newestMs) - keepMs);
-  if (surplus.length > 0) await folder.remove(surplus);
+  const expired = expiredFilesOf(bases, parts, Math.min(nowMs, newestMs) - keepMs);
+  if (expired.length > 0) await folder.remove(expired);
   for (const stretch of stretches) {
-    const row = partsToJoin(stretch).filter(({ name }) => !surplus.includes(name));
-    if (row.length > 1) await joinParts(folder, row);
+    const row = segmentsToMerge(stretch).filter(({ name }) => !expired.includes(name));
+    if (row.length > 1) await mergeSegments(folder, row);
   }
   return stretches.at(-1)?.lastSlot ?? 0;
 }
@@ -117,15 +117,15 @@ export async function keepUpArchive(
  * @throws ArchiveError no-archive, newer-format
  */
 export async function checkArchive(
-  folder: ArchiveFolder,
+  folder: ArchiveDirectory,
   onFile: (done: number, of: number) => void,
 ): Promise<ArchiveReport> {
   const report = await readArchive(folder);
   const { bases, parts } = await folder.list();
-  const damages: Damage[] = [];
+  const damages: DamagedFile[] = [];
   const all = [
     ...bases.map(({ name }) => ({ name, check: () => checkBackup(folder.read(name)) })),
-    ...parts.map((part) => ({ name: part.name, check: () => readToEnd(readPart(folder, part)) })),
+    ...parts.map((part) => ({ name: part.name, check: () => readToEnd(readSegment(folder, part)) })),
   ];
   for (const [i, { name, check }] of all.entries()) {
     try {
@@ -149,7 +149,10 @@ async function readToEnd(items: AsyncIterable<unknown>): Promise<void> {
  * Reads the header of a base backup.
  * @throws BackupError
  */
-export async function readBase(folder: ArchiveFolder, { name, slot }: BaseName): Promise<Base> {
+export async function readBase(
+  folder: ArchiveDirectory,
+  { name, slot }: BaseBackupName,
+): Promise<BaseBackup> {
   const decoder = new BackupDecoder();
   for await (const bytes of folder.read(name)) {
     decoder.push(bytes);
@@ -162,8 +165,8 @@ export async function readBase(folder: ArchiveFolder, { name, slot }: BaseName):
   return { name, slot, wallMs, version, revision: head.revision, bytes: await folder.size(name) };
 }
 
-async function readEnd(folder: ArchiveFolder, part: PartName): Promise<Part> {
-  const { latestMs, completeMs, revision } = await endOfPart(folder, part);
+async function readEnd(folder: ArchiveDirectory, part: SegmentName): Promise<ArchiveSegment> {
+  const { latestMs, completeMs, revision } = await endOfSegment(folder, part);
   return { ...part, latestMs, completeMs, revision, bytes: await folder.size(part.name) };
 }
 
@@ -174,7 +177,7 @@ interface ReplayOptions {
 }
 
 /** The recovery target. With neither field set, it is the latest point in the archive. */
-interface WantedMoment {
+interface RequestedTarget {
   /** Restore the state as it was right after this revision. */
   readonly revision?: Revision | undefined;
   /** Restore all changes made up to this time. */
@@ -182,7 +185,7 @@ interface WantedMoment {
 }
 
 /** A state that was restored from an archive. */
-interface BroughtBack extends Omit<Replayed, 'changed'> {
+interface RestoredState extends Omit<ArchiveReplayResult, 'changed'> {
   readonly clusterId: ClusterId;
   /** The end of the archive. The old cluster has used all slots and revisions up to this point. */
   readonly newest: { readonly slot: Slot; readonly revision: Revision };
@@ -195,40 +198,40 @@ interface BroughtBack extends Omit<Replayed, 'changed'> {
 /** @throws ArchiveError, BackupError, StoreError */
 export async function bringBack(
   path: string,
-  { revision, atMs }: WantedMoment,
+  { revision, atMs }: RequestedTarget,
   options: ReplayOptions = {},
-): Promise<BroughtBack> {
-  const folder = new ArchiveFolder(path);
-  if (atMs === undefined) return bringBackTo(folder, await readArchive(folder), { revision }, options);
-  const { report, at } = await whileItChanges(async () => {
+): Promise<RestoredState> {
+  const folder = new ArchiveDirectory(path);
+  if (atMs === undefined) return restoreToTarget(folder, await readArchive(folder), { revision }, options);
+  const { report, at } = await retryIfFileRemoved(async () => {
     const report = await readArchive(folder);
     return { report, at: await slotsAt(folder, report.stretches, atMs) };
   });
   const choices = new Map<Revision, number | null>();
-  let back: BroughtBack | undefined;
+  let restored: RestoredState | undefined;
   for (const slot of at.slots) {
-    await back?.close();
-    back = await bringBackTo(folder, report, { slot }, options, at.timeOf);
-    choices.set(back.state.revision, back.changedMs);
+    await restored?.close();
+    restored = await restoreToTarget(folder, report, { slot }, options, at.timeOf);
+    choices.set(restored.state.revision, restored.changedMs);
   }
-  if (back !== undefined && choices.size === 1 && !at.mayBeOlder) return back;
-  await back?.close();
+  if (restored !== undefined && choices.size === 1 && !at.mayBeOlder) return restored;
+  await restored?.close();
   const named = [...choices].map(([revision, madeMs]) => ({ revision, madeMs }));
-  throw new ArchiveError('ambiguous', uncertainText(atMs, named));
+  throw new ArchiveError('ambiguous', ambiguousTimeMessage(atMs, named));
 }
 
-async function bringBackTo(
-  folder: ArchiveFolder,
+async function restoreToTarget(
+  folder: ArchiveDirectory,
   { stretches, clusterId }: ArchiveReport,
-  moment: Moment,
+  target: RecoveryTarget,
   { scratch = tmpdir(), onProgress }: ReplayOptions,
-  timeOf = ({ wallMs }: Stamp): number => wallMs,
-): Promise<BroughtBack> {
-  const way = wayTo(stretches, moment);
-  const place = mkdtempSync(join(scratch, 'kvd-archive-'));
-  const drop = (): void => rmSync(place, { recursive: true, force: true });
+  timeOf = ({ wallMs }: ClockStamp): number => wallMs,
+): Promise<RestoredState> {
+  const restorePlan = planRestore(stretches, target);
+  const scratchPath = mkdtempSync(join(scratch, 'kvd-archive-'));
+  const drop = (): void => rmSync(scratchPath, { recursive: true, force: true });
   try {
-    const { changed, ...replayed } = await replayFrom(folder, way, moment, place, onProgress);
+    const { changed, ...replayed } = await replayFrom(folder, restorePlan, target, scratchPath, onProgress);
     const close = async (): Promise<void> => {
       await asPromise<void>((done) => replayed.state.close(done));
       drop();
@@ -247,16 +250,16 @@ async function bringBackTo(
 
 /** If a base backup is damaged, falls back to the previous one, which yields the same state with more of the log. */
 async function replayFrom(
-  folder: ArchiveFolder,
-  { base: wanted, stretch }: Way,
-  moment: Moment,
-  place: string,
+  folder: ArchiveDirectory,
+  { base: wanted, stretch }: RestorePlan,
+  target: RecoveryTarget,
+  scratchPath: string,
   onProgress: BackupProgress | undefined,
-): Promise<Replayed> {
+): Promise<ArchiveReplayResult> {
   const bases = stretch.bases.filter(({ slot }) => slot <= wanted.slot).reverse();
   for (const [i, base] of bases.entries()) {
     try {
-      return await replayArchive(folder, { base, stretch }, moment, join(place, String(i)), onProgress);
+      return await replayArchive(folder, { base, stretch }, target, join(scratchPath, String(i)), onProgress);
     } catch (error) {
       if (!(error instanceof BackupError) || i === bases.length - 1) throw error;
     }
@@ -269,13 +272,13 @@ async function replayFrom(
  * @param revisionStep default: the same step as for a backup, counted from the end of the archive
  * @throws BackupError, StoreError
  */
-export async function seedBroughtBack(
-  { state, newest }: BroughtBack,
+export async function seedFromRestoredState(
+  { state, newest }: RestoredState,
   directory: string,
   members: readonly SeedMember[],
   revisionStep = DEFAULT_REVISION_STEP + Math.max(0, newest.revision - state.revision),
 ): Promise<SeededCluster> {
-  const terms = termsOf(state.configurations, 'archive');
+  const terms = inheritedSettingsOf(state.configurations, 'archive');
   const snapshot = await asPromise<SnapshotReader>((done) => state.openFlushed('present', done));
   return seedDirectories(directory, {
     clusterId: randomBytes(16).toString('hex'),

@@ -35,7 +35,7 @@ import {
   SHA256_BYTES,
 } from '../../bytes/blocks.js';
 import { readU53, U53_BYTES } from '../../bytes/bytes.js';
-import type { Stamp } from '../../running/index.js';
+import type { ClockStamp } from '../../running/index.js';
 import { ArchiveError } from '../../errors.js';
 
 export const LOG_MAGIC = Buffer.from('kvd log\n');
@@ -63,7 +63,7 @@ interface LogOrigin {
   readonly firstSlot: Slot;
 }
 
-export interface StateMark {
+export interface StateCheckpoint {
   readonly slot: Slot;
   readonly revision: Revision;
   readonly stateHash: string;
@@ -80,7 +80,7 @@ export interface LogEnd {
 export type LogItem =
   | ({ readonly type: 'origin' } & LogOrigin)
   | { readonly type: 'entry'; readonly slot: Slot; readonly value: Value }
-  | ({ readonly type: 'state' } & StateMark)
+  | ({ readonly type: 'state' } & StateCheckpoint)
   | { readonly type: 'complete'; readonly agoMs: number }
   | ({ readonly type: 'end' } & LogEnd);
 
@@ -96,7 +96,7 @@ const ORIGIN: Codec<Origin> = record('origin of the log', {
   firstSlot: uint('first slot'),
 });
 const ENTRY = record<{ slot: Slot; value: Value }>('entry', { slot: uint('slot'), value: valueCodec });
-const STATE: Codec<StateMark> = record('state', {
+const STATE: Codec<StateCheckpoint> = record('state', {
   slot: uint('slot'),
   revision: uint('revision'),
   stateHash: str('state hash', TEXT_BYTES_MAX),
@@ -124,7 +124,7 @@ export function encodeLogItem(item: LogItem): Buffer {
 }
 
 /** An item, and its bytes in the log. */
-export interface ReadItem {
+export interface DecodedLogItem {
   readonly item: LogItem;
   readonly bytes: Buffer;
 }
@@ -139,7 +139,7 @@ export class LogDecoder {
   }
 
   /** @throws ArchiveError damaged, newer-format, or no-archive if the input is not a log */
-  *push(bytes: Buffer): Generator<ReadItem> {
+  *push(bytes: Buffer): Generator<DecodedLogItem> {
     for (const block of this.#blocks.push(bytes)) yield { item: decodeLogItem(block), bytes: block.bytes };
   }
 }
@@ -168,7 +168,7 @@ export function decodeLogItem({ kind, body }: Block): LogItem {
 }
 
 /** When the leader proposed the value. Undefined if the value is not a batch. */
-export function stampOf(value: Value): Stamp | undefined {
+export function stampOf(value: Value): ClockStamp | undefined {
   return value.type === 'batch' ? decodeBatch(value.bytes) : undefined;
 }
 

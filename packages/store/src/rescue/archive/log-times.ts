@@ -1,14 +1,14 @@
 /** Resolves a recovery target time to the last slot as of that time. */
 import type { Slot } from '@kvd/paxos';
-import { searchByTime, type Stamp, timeText } from '../../running/index.js';
+import { searchByTime, type ClockStamp, timeText } from '../../running/index.js';
 import { ArchiveError } from '../../errors.js';
-import type { ArchiveFolder } from './folder.js';
+import type { ArchiveDirectory } from './archive-directory.js';
 import { stampOf } from './log-format.js';
-import { readPart } from './parts.js';
-import { notInArchive, type Part, type Stretch } from './timeline.js';
+import { readSegment } from './segments.js';
+import { notInArchive, type ArchiveSegment, type RecoveryWindow } from './timeline.js';
 
 /** The timestamps of a batch, with its slot. */
-interface SlotStamp extends Stamp {
+interface SlotStamp extends ClockStamp {
   readonly slot: Slot;
 }
 
@@ -19,20 +19,20 @@ interface SlotsAt {
   /** True if the time may also lie before the start of the archive. */
   readonly mayBeOlder: boolean;
   /** When a batch was proposed. */
-  readonly timeOf: (stamp: Stamp) => number;
+  readonly timeOf: (stamp: ClockStamp) => number;
 }
 
 /** @throws ArchiveError out-of-range, damaged */
 export async function slotsAt(
-  folder: ArchiveFolder,
-  stretches: readonly Stretch[],
+  folder: ArchiveDirectory,
+  stretches: readonly RecoveryWindow[],
   atMs: number,
 ): Promise<SlotsAt> {
   const parts = stretches.flatMap((stretch) => stretch.parts);
   /** The batches of a segment, excluding those that the previous segment also contains. */
   async function* batches(at: number): AsyncGenerator<SlotStamp> {
     const { last = 0 } = parts[at - 1] ?? {};
-    for await (const item of readPart(folder, parts[at] as Part)) {
+    for await (const item of readSegment(folder, parts[at] as ArchiveSegment)) {
       const stamp = item.type === 'entry' && item.slot > last && stampOf(item.value);
       if (stamp) yield { slot: item.slot, clusterMs: stamp.clusterMs, wallMs: stamp.wallMs };
     }
@@ -52,7 +52,7 @@ export async function slotsAt(
       },
       all: async (part) => {
         const all: SlotStamp[] = [];
-        const { completeMs, last: end } = parts[part] as Part;
+        const { completeMs, last: end } = parts[part] as ArchiveSegment;
         try {
           for await (const stamp of batches(part)) {
             // Timestamps advance once per tick, so many batches share one.
@@ -73,7 +73,7 @@ export async function slotsAt(
     undefined,
     atMs,
   );
-  const timeOf = ({ clusterMs, wallMs }: Stamp): number => {
+  const timeOf = ({ clusterMs, wallMs }: ClockStamp): number => {
     const index = stamps.findIndex((stamp) => stamp.clusterMs === clusterMs && stamp.wallMs === wallMs);
     return timesMs[index] ?? wallMs;
   };
@@ -81,8 +81,8 @@ export async function slotsAt(
   const slots = found.flatMap((index) => {
     const nextSlot = stamps[index + 1]?.slot ?? Number.POSITIVE_INFINITY;
     // The last change before the target time may be older than the archive.
-    const isOfBase = first !== undefined && first.wallMs <= atMs && first.slot < nextSlot;
-    const slot = Math.max(stamps[index]?.slot ?? 0, isOfBase ? first.slot : 0);
+    const isCoveredByBase = first !== undefined && first.wallMs <= atMs && first.slot < nextSlot;
+    const slot = Math.max(stamps[index]?.slot ?? 0, isCoveredByBase ? first.slot : 0);
     const stretch = stretches.findLast(({ bases }) => (bases[0]?.slot ?? 0) <= slot);
     const { lastSlot = 0, completeMs = 0 } = stretch ?? {};
     if (slot > lastSlot || (nextSlot > lastSlot && atMs > completeMs)) return [];

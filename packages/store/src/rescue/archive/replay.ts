@@ -13,7 +13,7 @@ import {
   decodeSlot,
   DEFAULT_STATE_OPTIONS,
   type KvState,
-  type Stamp,
+  type ClockStamp,
   type StateHead,
 } from '../../running/index.js';
 import { BackupDecoder } from '../backup/backup-decoder.js';
@@ -21,10 +21,10 @@ import type { BackupHeader } from '../backup/backup-format.js';
 import { type BackupBytes, type BackupProgress, snapshotIn } from '../backup/backup-source.js';
 import { createState } from '../recover/copies.js';
 import { ArchiveError } from '../../errors.js';
-import { type ArchiveFolder, isMissing, type PartName } from './folder.js';
-import { type LogItem, stampOf, type StateMark } from './log-format.js';
-import { readPart } from './parts.js';
-import type { Moment, Way } from './timeline.js';
+import { type ArchiveDirectory, isMissing, type SegmentName } from './archive-directory.js';
+import { type LogItem, stampOf, type StateCheckpoint } from './log-format.js';
+import { readSegment } from './segments.js';
+import type { RecoveryTarget, RestorePlan } from './timeline.js';
 
 const FLUSH_KEYS = 20_000;
 const FLUSH_BYTES = 32 * 1024 * 1024;
@@ -38,13 +38,13 @@ const NEAR_REVISIONS = 100_000;
 
 type Entry = Extract<LogItem, { type: 'entry' }>;
 
-export interface Replayed {
+export interface ArchiveReplayResult {
   /** The caller closes it. */
   readonly state: KvState;
   /** The last slot after which the state was verified to match the replicas' state; 0 if none was compared. */
   readonly comparedThrough: Slot;
   /** Timestamps of the batch that created the state's revision. Undefined if that is older than the base backup. */
-  readonly changed: Stamp | undefined;
+  readonly changed: ClockStamp | undefined;
 }
 
 /**
@@ -52,12 +52,12 @@ export interface Replayed {
  * @throws ArchiveError damaged, differs, out-of-range; BackupError: the base backup is damaged
  */
 export async function replayArchive(
-  folder: ArchiveFolder,
-  way: Way,
-  moment: Moment,
+  folder: ArchiveDirectory,
+  way: RestorePlan,
+  moment: RecoveryTarget,
   scratch: string,
   onProgress?: BackupProgress,
-): Promise<Replayed> {
+): Promise<ArchiveReplayResult> {
   const state = await createState(scratch, { ...DEFAULT_STATE_OPTIONS, keepsHistory: false });
   try {
     await installBase(state, folder.read(way.base.name), way.base.slot, onProgress);
@@ -89,15 +89,18 @@ async function installBase(
   await asPromise<void>((done) => installer.finish(slot, done));
 }
 
-async function* itemsAfter(folder: ArchiveFolder, { base, stretch }: Way): AsyncGenerator<LogItem> {
-  let { parts }: { parts: readonly PartName[] } = stretch;
+async function* itemsAfter(
+  folder: ArchiveDirectory,
+  { base, stretch }: RestorePlan,
+): AsyncGenerator<LogItem> {
+  let { parts }: { parts: readonly SegmentName[] } = stretch;
   let through = base.slot;
   while (through < stretch.lastSlot) {
-    const part = parts.find(({ first, last }) => first <= through + 1 && last > through);
-    if (part === undefined)
+    const segment = parts.find(({ first, last }) => first <= through + 1 && last > through);
+    if (segment === undefined)
       throw new ArchiveError('damaged', `the log after slot ${through} was removed meanwhile`);
     try {
-      for await (const item of readPart(folder, part)) {
+      for await (const item of readSegment(folder, segment)) {
         if ((item.type === 'entry' || item.type === 'state') && item.slot <= base.slot) continue;
         // A segment that was merged with others is read from where the previous one ended.
         if (item.type === 'entry' && item.slot <= through) continue;
@@ -125,13 +128,13 @@ class Replay {
 
   constructor(
     private readonly state: KvState,
-    private readonly way: Way,
-    private readonly moment: Moment,
+    private readonly way: RestorePlan,
+    private readonly moment: RecoveryTarget,
   ) {
     this.flush = new BackgroundFlush(state);
   }
 
-  get changed(): Stamp | undefined {
+  get changed(): ClockStamp | undefined {
     return this.changedBy && stampOf(this.changedBy.value);
   }
 
@@ -186,7 +189,7 @@ class Replay {
     const { state, isThere } = this;
     const { revision = Number.POSITIVE_INFINITY } = this.moment;
     const { revision: before } = state;
-    const mayReach = !isThere && mayMake(entry, revision - before);
+    const mayReach = !isThere && mayAdvanceBy(entry, revision - before);
     if (mayReach) await this.flush.end();
     await applyOffline(state, entry);
     if (!isThere && state.revision > before) this.changedBy = entry;
@@ -207,7 +210,7 @@ class Replay {
     await this.flush.end();
   }
 
-  private compare({ slot, revision, stateHash }: StateMark): void {
+  private compare({ slot, revision, stateHash }: StateCheckpoint): void {
     const { state, way, version } = this;
     if (slot !== state.appliedThrough) return;
     if (stateHash === state.stateHash && revision === state.revision) {
@@ -223,7 +226,7 @@ class Replay {
 }
 
 /** True if the entry may create this many revisions. Each command creates at most one, except for lease expiry. */
-function mayMake({ value }: Entry, revisions: number): boolean {
+function mayAdvanceBy({ value }: Entry, revisions: number): boolean {
   if (value.type !== 'batch' || revisions > NEAR_REVISIONS) return false;
   let most = 0;
   for (const decoded of decodableCommands(value.bytes)) {

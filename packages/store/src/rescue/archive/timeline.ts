@@ -7,9 +7,9 @@ import type { Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
 import { ArchiveError } from '../../errors.js';
 import { timeText } from '../../running/index.js';
-import type { BaseName, PartName, Progress } from './folder.js';
+import type { BaseBackupName, SegmentName, ArchiveProgress } from './archive-directory.js';
 
-export interface Base extends BaseName {
+export interface BaseBackup extends BaseBackupName {
   readonly revision: Revision;
   /** When it was taken. */
   readonly wallMs: number;
@@ -18,18 +18,18 @@ export interface Base extends BaseName {
   readonly bytes: number;
 }
 
-export interface Part extends PartName {
+export interface ArchiveSegment extends SegmentName {
   readonly latestMs: number;
   readonly completeMs: number;
   readonly revision: Revision;
   readonly bytes: number;
 }
 
-export interface Stretch {
+export interface RecoveryWindow {
   /** Ascending, at least one. */
-  readonly bases: readonly Base[];
+  readonly bases: readonly BaseBackup[];
   /** In ascending order, without gaps between them. */
-  readonly parts: readonly Part[];
+  readonly parts: readonly ArchiveSegment[];
   readonly lastSlot: Slot;
   /** The highest revision known to be in the window. */
   readonly revision: Revision;
@@ -40,18 +40,18 @@ export interface Stretch {
 }
 
 /** The recovery target: right after a revision or a slot. With neither field set, it is the latest point. */
-export interface Moment {
+export interface RecoveryTarget {
   readonly revision?: Revision | undefined;
   readonly slot?: Slot | undefined;
 }
 
 /** Returns the recovery windows in ascending order. Segments without an earlier base backup are left out. */
-export function stretchesOf(
-  bases: readonly Base[],
-  parts: readonly Part[],
-  progress: Progress | null = null,
-): Stretch[] {
-  const chains: { first: Slot; last: Slot; parts: Part[]; bases: Base[] }[] = [];
+export function recoveryWindowsOf(
+  bases: readonly BaseBackup[],
+  parts: readonly ArchiveSegment[],
+  progress: ArchiveProgress | null = null,
+): RecoveryWindow[] {
+  const chains: { first: Slot; last: Slot; parts: ArchiveSegment[]; bases: BaseBackup[] }[] = [];
   const ordered = [...parts].sort((a, b) => a.first - b.first || b.last - a.last);
   for (const part of ordered) {
     const chain = chains.at(-1);
@@ -74,7 +74,7 @@ export function stretchesOf(
     .map((chain, i, { length }) => {
       const all = [...chain.bases, ...chain.parts];
       // No segment is written while the log is idle. `progress` then shows that the archive is up to date.
-      const isQuiet = progress !== null && i === length - 1 && progress.slot <= chain.last;
+      const isIdle = progress !== null && i === length - 1 && progress.slot <= chain.last;
       return {
         bases: chain.bases,
         parts: chain.parts,
@@ -83,7 +83,7 @@ export function stretchesOf(
         isOpen: chain.parts.at(-1)?.revision === 0,
         // Later base backups are ignored, because their replica's clock may have been fast.
         completeMs: Math.max(
-          isQuiet ? progress.completeMs : 0,
+          isIdle ? progress.completeMs : 0,
           chain.bases[0]?.wallMs ?? 0,
           chain.parts.at(-1)?.completeMs ?? 0,
         ),
@@ -91,16 +91,19 @@ export function stretchesOf(
     });
 }
 
-export interface Way {
-  readonly base: Base;
-  readonly stretch: Stretch;
+export interface RestorePlan {
+  readonly base: BaseBackup;
+  readonly stretch: RecoveryWindow;
 }
 
 /**
  * Finds the recovery window that contains the target, and the base backup to start from.
  * @throws ArchiveError out-of-range
  */
-export function wayTo(stretches: readonly Stretch[], { revision, slot }: Moment): Way {
+export function planRestore(
+  stretches: readonly RecoveryWindow[],
+  { revision, slot }: RecoveryTarget,
+): RestorePlan {
   const stretch =
     revision === undefined
       ? stretches.findLast(({ bases }) => slot === undefined || (bases[0]?.slot ?? 0) <= slot)
@@ -108,18 +111,18 @@ export function wayTo(stretches: readonly Stretch[], { revision, slot }: Moment)
   if (stretch === undefined || (revision !== undefined && revision > stretch.revision && !stretch.isOpen))
     throw notInArchive(stretches, `revision ${revision ?? 0}`);
   const { bases } = stretch;
-  const isBefore = (base: Base): boolean =>
+  const isBefore = (base: BaseBackup): boolean =>
     revision === undefined ? slot === undefined || base.slot < slot : base.revision < revision;
-  return { stretch, base: bases.findLast(isBefore) ?? (bases[0] as Base) };
+  return { stretch, base: bases.findLast(isBefore) ?? (bases[0] as BaseBackup) };
 }
 
-export function notInArchive(stretches: readonly Stretch[], what: string): ArchiveError {
+export function notInArchive(stretches: readonly RecoveryWindow[], what: string): ArchiveError {
   const has =
     stretches.length === 0 ? 'has no base yet' : `does not have ${what}: it has ${rangesText(stretches)}`;
   return new ArchiveError('out-of-range', `the archive ${has}`);
 }
 
-function rangesText(stretches: readonly Stretch[]): string {
+function rangesText(stretches: readonly RecoveryWindow[]): string {
   return stretches
     .map(({ bases: [first], revision, completeMs }) => {
       const fromMs = first?.wallMs ?? 0;

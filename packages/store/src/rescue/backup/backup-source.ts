@@ -87,7 +87,7 @@ export async function restoreBackup(
       members,
       revisionStep,
       slot: appliedThrough + SLOT_STEP,
-      ...termsOf(configurations, 'backup'),
+      ...inheritedSettingsOf(configurations, 'backup'),
     };
     const cluster = await seedDirectories(directory, {
       ...request,
@@ -103,7 +103,7 @@ export async function restoreBackup(
  * The settings that a new cluster inherits from the old one's configuration.
  * @throws BackupError bad-request: there is no configuration
  */
-export function termsOf(
+export function inheritedSettingsOf(
   configurations: readonly ConfigurationAt[],
   what: string,
 ): Pick<SeedRequest, 'alpha' | 'acceptQuorum' | 'level'> {

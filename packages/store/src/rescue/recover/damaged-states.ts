@@ -5,19 +5,19 @@
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { levelOptions, type Patience } from '../../running/index.js';
+import { levelOptions, type DiskWaitOptions } from '../../running/index.js';
 import { LevelStore } from '../../leveldb/index.js';
 import { closed } from '../../as-promise.js';
 import { openState } from './copies.js';
-import { siftCopy } from './inspect-child.js';
+import { extractFromCopy } from './inspect-child.js';
 import type { Survivor } from './inspect.js';
-import type { Replayed } from './replay.js';
+import type { RecoveryReplayResult } from './replay.js';
 import { copyPresent, type SalvagedState, salvageState } from './salvage-state.js';
 
 /** Replaces states that lack only their history with intact copies. Other survivors are unchanged. */
 export async function withoutDamagedHistory(
   survivors: readonly Survivor[],
-  patience: Patience,
+  waitOptions: DiskWaitOptions,
 ): Promise<Survivor[]> {
   const found: Survivor[] = [];
   for (const survivor of survivors) {
@@ -26,11 +26,13 @@ export async function withoutDamagedHistory(
       found.push(survivor);
       continue;
     }
-    await siftCopy(copy, siftedOf(copy), patience);
+    await extractFromCopy(copy, extractedPathOf(copy), waitOptions);
     const stateCopy = `${copy}-present`;
     // A state that was marked as corrupt (condemned) may be complete, but its content is wrong.
     const isCondemned = existsSync(join(copy, 'state-condemned'));
-    const state = isCondemned ? null : await withSifted(copy, (sifted) => copyPresent(sifted, stateCopy));
+    const state = isCondemned
+      ? null
+      : await withExtracted(copy, (extracted) => copyPresent(extracted, stateCopy));
     if (state === null) found.push(survivor);
     else found.push({ ...survivor, state, stateCopy, stateDamage: null, stateMended: stateDamage });
   }
@@ -38,11 +40,13 @@ export async function withoutDamagedHistory(
 }
 
 /** Salvages the state with the least data loss; null if no state has an intact key. */
-export async function salvageOne(survivors: readonly Survivor[]): Promise<Replayed | null> {
+export async function salvageOne(survivors: readonly Survivor[]): Promise<RecoveryReplayResult | null> {
   const found: { readonly base: Survivor; readonly salvaged: SalvagedState }[] = [];
   for (const base of survivors) {
     if (base.stateDamage === null) continue;
-    const salvaged = await withSifted(base.copy, (sifted) => salvageState(sifted, salvagedOf(base.copy)));
+    const salvaged = await withExtracted(base.copy, (extracted) =>
+      salvageState(extracted, salvagedOf(base.copy)),
+    );
     if (salvaged !== null) found.push({ base, salvaged });
   }
   // The loss is the number of lost keys, plus the number of revisions by which another state is ahead of this one. Each
@@ -63,14 +67,17 @@ export async function salvageOne(survivors: readonly Survivor[]): Promise<Replay
   };
 }
 
-const siftedOf = (copy: string): string => `${copy}-sifted`;
+const extractedPathOf = (copy: string): string => `${copy}-sifted`;
 const salvagedOf = (copy: string): string => `${copy}-salvaged`;
 
-async function withSifted<T>(copy: string, work: (sifted: LevelStore) => Promise<T>): Promise<T> {
-  const sifted = await LevelStore.open(siftedOf(copy), { ...levelOptions('state'), createIfMissing: true });
+async function withExtracted<T>(copy: string, work: (extracted: LevelStore) => Promise<T>): Promise<T> {
+  const extracted = await LevelStore.open(extractedPathOf(copy), {
+    ...levelOptions('state'),
+    createIfMissing: true,
+  });
   try {
-    return await work(sifted);
+    return await work(extracted);
   } finally {
-    await closed(sifted);
+    await closed(extracted);
   }
 }

@@ -7,19 +7,19 @@ import { decodeConfigurations, decodeLogEntry } from '@kvd/replica';
 import { setTimeout } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { asStoreError } from '../../errors.js';
-import { type Patience, readInProcess } from '../../running/index.js';
+import { type DiskWaitOptions, runReaderProcess } from '../../running/index.js';
 import { RecoverError, type RecoverErrorKind } from './recover-error.js';
-import type { Salvaged } from './salvage.js';
+import type { SalvagedLog } from './salvage-log.js';
 
 /** The compiled file, even when this module runs from source. */
 const MAIN = fileURLToPath(new URL('../../../dist/rescue/recover/inspect-main.js', import.meta.url));
 /** Heartbeat interval: a working child prints a line at least this often. */
-export const ALIVE_MS = 5_000;
+export const INSPECT_HEARTBEAT_MS = 5_000;
 const SILENT_MS_MAX = 60_000;
-const PAUSE_MS = 2_000;
+const RETRY_DELAY_MS = 2_000;
 
 /** A line that the child prints. Bytes are base64. */
-export interface Finding {
+export interface InspectMessage {
   /** The path that the child is currently reading. */
   readonly at?: string;
   /** The child could not write its result. */
@@ -28,20 +28,24 @@ export interface Finding {
   /** The directory cannot be copied. `away`: its disk is unresponsive. */
   readonly refused?: { readonly kind: RecoverErrorKind | 'away'; readonly message: string };
   readonly entry?: string;
-  readonly log?: Omit<Salvaged, 'configurations'> & { readonly configurations: string };
+  readonly log?: Omit<SalvagedLog, 'configurations'> & { readonly configurations: string };
 }
 
 /** Makes a private copy (private-copy.ts) in `target`. @throws RecoverError */
-export async function copyInChild(directory: string, target: string, patience: Patience): Promise<void> {
+export async function copyInChild(
+  directory: string,
+  target: string,
+  waitOptions: DiskWaitOptions,
+): Promise<void> {
   for (;;) {
-    const found = await runChild([target, 'copy', directory], patience);
-    const refused = found.find((finding) => finding.refused !== undefined)?.refused;
+    const found = await runChild([target, 'copy', directory], waitOptions);
+    const refused = found.find((childMessage) => childMessage.refused !== undefined)?.refused;
     if (found.some(({ copied }) => copied)) return;
     if (refused === undefined)
       throw new RecoverError('io', `${directory} cannot be copied: the process crashed`);
     if (refused.kind !== 'away') throw new RecoverError(refused.kind, refused.message);
-    patience.onWait?.(refused.message);
-    await setTimeout(PAUSE_MS, undefined, { signal: patience.signal });
+    waitOptions.onWait?.(refused.message);
+    await setTimeout(RETRY_DELAY_MS, undefined, { signal: waitOptions.signal });
   }
 }
 
@@ -49,13 +53,13 @@ export async function copyInChild(directory: string, target: string, patience: P
 export async function salvageCopy(
   copy: string,
   fromSlot: Slot,
-  patience: Patience,
-): Promise<Salvaged & { readonly accepted: readonly LogEntry[] }> {
-  const found = await runChild([copy, 'salvage', String(fromSlot)], patience);
+  waitOptions: DiskWaitOptions,
+): Promise<SalvagedLog & { readonly accepted: readonly LogEntry[] }> {
+  const found = await runChild([copy, 'salvage', String(fromSlot)], waitOptions);
   const accepted = found.flatMap(({ entry }) =>
     entry === undefined ? [] : [decodeLogEntry(Buffer.from(entry, 'base64'))],
   );
-  const log = found.find((finding) => finding.log !== undefined)?.log;
+  const log = found.find((childMessage) => childMessage.log !== undefined)?.log;
   if (log === undefined)
     return { identity: null, promised: null, chosenThrough: 0, configurations: [], accepted };
   const configurations = decodeConfigurations(Buffer.from(log.configurations, 'base64'));
@@ -63,24 +67,31 @@ export async function salvageCopy(
 }
 
 /**
- * Copies the undamaged records of the copy's state into a database in `target` (sift.ts).
+ * Copies the undamaged records of the copy's state into a database in `target` (extract-records.ts).
  * @throws StoreError `target` cannot be written
  */
-export async function siftCopy(copy: string, target: string, patience: Patience): Promise<void> {
+export async function extractFromCopy(
+  copy: string,
+  target: string,
+  waitOptions: DiskWaitOptions,
+): Promise<void> {
   for (const end of ['first', 'last']) {
-    const found = await runChild([copy, 'sift', target, end], patience);
+    const found = await runChild([copy, 'sift', target, end], waitOptions);
     const failed = found.find(({ failure }) => failure !== undefined);
     if (failed !== undefined) throw asStoreError(new Error(failed.failure));
   }
 }
 
-async function runChild(words: readonly string[], patience: Patience): Promise<readonly Finding[]> {
+async function runChild(
+  childArgs: readonly string[],
+  waitOptions: DiskWaitOptions,
+): Promise<readonly InspectMessage[]> {
   for (;;) {
-    const found: Finding[] = [];
-    const reading = { ...patience, args: [MAIN, ...words], silentMsMax: SILENT_MS_MAX };
-    const { type, how } = await readInProcess({ ...reading, onLine: (line) => found.push(line) });
+    const found: InspectMessage[] = [];
+    const reading = { ...waitOptions, args: [MAIN, ...childArgs], silentMsMax: SILENT_MS_MAX };
+    const { type, how } = await runReaderProcess({ ...reading, onLine: (line) => found.push(line) });
     if (type !== 'stopped') return found;
-    patience.onWait?.(`a process that reads the copies ended early (${how})`);
-    await setTimeout(PAUSE_MS, undefined, { signal: patience.signal });
+    waitOptions.onWait?.(`a process that reads the copies ended early (${how})`);
+    await setTimeout(RETRY_DELAY_MS, undefined, { signal: waitOptions.signal });
   }
 }

@@ -11,14 +11,14 @@ import { encodeConfigurations, encodeLogEntry } from '@kvd/replica';
 import { Level } from 'level';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { DiskAheadFile, levelOptions } from '../../running/index.js';
+import { DiskWalFile, levelOptions } from '../../running/index.js';
 import { asStoreError } from '../../errors.js';
 import { LevelStore } from '../../leveldb/index.js';
-import { ALIVE_MS, type Finding } from './inspect-child.js';
+import { INSPECT_HEARTBEAT_MS, type InspectMessage } from './inspect-child.js';
 import { copyPrivately } from './private-copy.js';
 import { RecoverError } from './recover-error.js';
-import { salvageLog } from './salvage.js';
-import { siftState } from './sift.js';
+import { salvageLog } from './salvage-log.js';
+import { extractIntactRecords } from './extract-records.js';
 
 const [copy = '', task, argument = '', end] = process.argv.slice(2);
 
@@ -27,7 +27,7 @@ process.stdin.on('close', onOrphaned).resume();
 // Ctrl-C reaches the whole process group. The parent decides when the child exits.
 process.on('SIGINT', () => {});
 
-function report(finding: Finding): void {
+function report(finding: InspectMessage): void {
   process.stdout.write(`${JSON.stringify(finding)}\n`);
 }
 
@@ -44,11 +44,11 @@ async function copyFrom(directory: string): Promise<void> {
 }
 
 async function salvage(fromSlot: number): Promise<void> {
-  const store = await openAnyhow('log');
+  const store = await openOrRepair('log');
   await new Promise<void>((resolve) => {
     salvageLog(
       store,
-      new DiskAheadFile(join(copy, 'log')),
+      new DiskWalFile(join(copy, 'log')),
       fromSlot,
       (entry) => report({ entry: base64(encodeLogEntry(entry)) }),
       (_error, { configurations, ...found }) => {
@@ -64,7 +64,7 @@ async function sift(target: string, backwards: boolean): Promise<void> {
     const sifted = await LevelStore.open(target, { ...levelOptions('state'), createIfMissing: true });
     const records = await openIfPossible('state');
     const values = existsSync(join(copy, 'values')) ? await openIfPossible('values') : null;
-    if (records !== null) await siftState({ records, values }, sifted, backwards);
+    if (records !== null) await extractIntactRecords({ records, values }, sifted, backwards);
   } catch (error) {
     report({ failure: asStoreError(error).message });
   }
@@ -73,7 +73,7 @@ async function sift(target: string, backwards: boolean): Promise<void> {
 /** Null if nothing can be read. A full disk is an error, because it does not indicate damaged data. */
 async function openIfPossible(part: 'state' | 'values'): Promise<LevelStore | null> {
   try {
-    return await openAnyhow(part);
+    return await openOrRepair(part);
   } catch (error) {
     if (asStoreError(error).kind === 'no-space') throw error;
     return null;
@@ -81,7 +81,7 @@ async function openIfPossible(part: 'state' | 'values'): Promise<LevelStore | nu
 }
 
 /** Opens a database of a copy, repaired if necessary. Each record is checked later. */
-async function openAnyhow(part: 'log' | 'state' | 'values'): Promise<LevelStore> {
+async function openOrRepair(part: 'log' | 'state' | 'values'): Promise<LevelStore> {
   const location = join(copy, part);
   const options = { ...levelOptions(part), passesOver: true };
   try {
@@ -97,10 +97,10 @@ function base64(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('base64');
 }
 
-const alive = setInterval(() => report({}), ALIVE_MS);
+const heartbeat = setInterval(() => report({}), INSPECT_HEARTBEAT_MS);
 if (task === 'copy') await copyFrom(argument);
 else if (task === 'sift') await sift(argument, end === 'last');
 else await salvage(Number(argument));
-clearInterval(alive);
+clearInterval(heartbeat);
 // An explicit exit, once the reports are written: in Deno, a pending read of stdin keeps the process alive.
 process.stdout.write('', () => process.exit(0));

@@ -1,7 +1,7 @@
 /**
  * Inspects a private copy of a surviving replica's data directory: its identity, what its log proves, and what its
  * state holds. The copy is verified as at startup. Whatever is still readable in a damaged log also counts as evidence
- * (judge.ts).
+ * (log-analysis.ts).
  */
 import {
   type Ballot,
@@ -20,14 +20,14 @@ import {
   FileDisk,
   loadState,
   type StateHead,
-  type Patience,
+  type DiskWaitOptions,
   verifyInChild,
 } from '../../running/index.js';
 import { DirectoryError, StoreError } from '../../errors.js';
 import { closed, loadFrom } from '../../as-promise.js';
 import { openLog } from './copies.js';
 import { salvageCopy } from './inspect-child.js';
-import type { SurvivorLog } from './judge.js';
+import type { SurvivorLog } from './log-analysis.js';
 import { RecoverError } from './recover-error.js';
 
 export interface Survivor {
@@ -61,11 +61,15 @@ export interface Survivor {
 }
 
 /** @throws RecoverError io */
-export async function inspect(directory: string, copy: string, patience: Patience): Promise<Survivor> {
+export async function inspect(
+  directory: string,
+  copy: string,
+  waitOptions: DiskWaitOptions,
+): Promise<Survivor> {
   try {
     const file = readIdentity(copy);
-    const log = await inspectLog(copy, file, patience);
-    const state = await inspectState(copy, patience);
+    const log = await inspectLog(copy, file, waitOptions);
+    const state = await inspectState(copy, waitOptions);
     const clusterId =
       file?.clusterId || clusterOf(log.configurations) || clusterOf(state.state?.configurations ?? []);
     return {
@@ -85,12 +89,16 @@ export async function inspect(directory: string, copy: string, patience: Patienc
 }
 
 /** Adds what is still readable in a damaged log, starting at `fromSlot`. */
-export async function withSalvage(survivor: Survivor, fromSlot: Slot, patience: Patience): Promise<Survivor> {
+export async function withSalvage(
+  survivor: Survivor,
+  fromSlot: Slot,
+  waitOptions: DiskWaitOptions,
+): Promise<Survivor> {
   if (survivor.logDamage === null || !existsSync(join(survivor.copy, 'log'))) return survivor;
   const { identity, promised, chosenThrough, configurations, accepted } = await salvageCopy(
     survivor.copy,
     fromSlot,
-    patience,
+    waitOptions,
   );
   return {
     ...survivor,
@@ -123,7 +131,7 @@ export function evidenceOf(survivor: Survivor): SurvivorLog {
   };
 }
 
-type LogPart = Pick<
+type SurvivorLogFields = Pick<
   Survivor,
   'identity' | 'logDamage' | 'promised' | 'chosenThrough' | 'cutThrough' | 'configurations' | 'accepted'
 >;
@@ -141,8 +149,8 @@ function readIdentity(copy: string): DirectoryIdentity | null {
 async function inspectLog(
   copy: string,
   file: DirectoryIdentity | null,
-  patience: Patience,
-): Promise<LogPart> {
+  waitOptions: DiskWaitOptions,
+): Promise<SurvivorLogFields> {
   const named = file === null ? null : { replicaId: file.replicaId, incarnation: file.incarnation };
   const nothing = {
     identity: named,
@@ -156,7 +164,7 @@ async function inspectLog(
     return { ...nothing, logDamage: 'the formatting of the directory was interrupted' };
   if (!existsSync(join(copy, 'log'))) return { ...nothing, logDamage: 'log/ is missing' };
   const condemned = readText(copy, 'log-condemned');
-  const damage = condemned ?? (await verifyInChild(copy, ['log'], patience)).logDamage;
+  const damage = condemned ?? (await verifyInChild(copy, ['log'], waitOptions)).logDamage;
   if (damage !== null) return { ...nothing, logDamage: damage };
   const log = await openLog(copy);
   await closed(log);
@@ -168,12 +176,12 @@ async function inspectLog(
 
 async function inspectState(
   copy: string,
-  patience: Patience,
+  waitOptions: DiskWaitOptions,
 ): Promise<Pick<Survivor, 'state' | 'stateDamage'>> {
   if (!existsSync(join(copy, 'state'))) return { state: null, stateDamage: null };
   const stateDamage =
     readText(copy, 'state-condemned') ??
-    (await verifyInChild(copy, ['state'], patience, { task: 'records' })).stateDamage;
+    (await verifyInChild(copy, ['state'], waitOptions, { task: 'records' })).stateDamage;
   if (stateDamage !== null) return { state: null, stateDamage };
   const store = await new FileDisk(copy).openState(false);
   const { head } = await loadFrom(store, loadState);

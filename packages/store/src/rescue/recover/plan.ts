@@ -14,8 +14,8 @@ import {
 } from '@kvd/paxos';
 import { type DescribedValue, describeValue } from './described.js';
 import type { Survivor } from './inspect.js';
-import type { Judgement, SlotVerdict, Verdict } from './judge.js';
-import type { Replayed } from './replay.js';
+import type { LogAnalysis, SlotVerdict, SlotStatus } from './log-analysis.js';
+import type { RecoveryReplayResult } from './replay.js';
 import type { SkippedCommand } from './skipped-commands.js';
 
 export interface PlannedDirectory {
@@ -47,7 +47,7 @@ export interface PlannedDirectory {
 
 export interface PlannedSlot {
   readonly slot: Slot;
-  readonly verdict: Verdict;
+  readonly verdict: SlotStatus;
   readonly kept: boolean;
   /** True if a value that no survivor has may have been chosen here instead. */
   readonly unseen: boolean;
@@ -128,14 +128,14 @@ export interface RecoveryPlan {
 
 export function describePlan(
   survivors: readonly Survivor[],
-  judgement: Judgement,
-  replayed: Replayed | null,
+  analysis: LogAnalysis,
+  replayed: RecoveryReplayResult | null,
   skipped: readonly SkippedCommand[],
 ): RecoveryPlan {
-  const { knownThrough, provenThrough, unseen, configurations } = judgement;
+  const { knownThrough, provenThrough, unseen, configurations } = analysis;
   const history = new ConfigurationHistory(configurations);
   const reached = replayed?.state.appliedThrough ?? 0;
-  const slots = judgement.slots.map((slot) => planSlot(slot, replayed));
+  const slots = analysis.slots.map((slot) => planSlot(slot, replayed));
   const outOfReach = reached < knownThrough ? { first: reached + 1, last: knownThrough } : null;
   const isMissing = (slot: PlannedSlot): boolean =>
     slot.acknowledged && !slot.kept && (slot.unseen || slot.verdict !== 'nothing-here');
@@ -168,7 +168,7 @@ export function describePlan(
   };
 }
 
-function planSlot(verdict: SlotVerdict, replayed: Replayed | null): PlannedSlot {
+function planSlot(verdict: SlotVerdict, replayed: RecoveryReplayResult | null): PlannedSlot {
   const { slot, entry, unseen, acknowledged, holders, quorum, lost } = verdict;
   const after = replayed?.revisions.get(slot - 1);
   const through = replayed?.revisions.get(slot);
@@ -238,7 +238,7 @@ function votersAt(
   return { members, quorum: phase2Size(configuration), lost };
 }
 
-function safeRevision(replayed: Replayed | null, unseen: Judgement['unseen']): number {
+function safeRevision(replayed: RecoveryReplayResult | null, unseen: LogAnalysis['unseen']): number {
   if (replayed === null || replayed.salvaged !== null) return 0;
   const { state, revisions } = replayed;
   // Everything before the first slot with an unseen value is safe.
@@ -247,20 +247,20 @@ function safeRevision(replayed: Replayed | null, unseen: Judgement['unseen']): n
 
 /** The most up-to-date survivor. All agree on what is chosen, so its chosen prefix includes those of the others. */
 function startFrom(survivors: readonly Survivor[]): RecoveryPlan['startFrom'] {
-  const knows = ({ logDamage, chosenThrough, state }: Survivor): [Slot, Slot] => {
+  const progressOf = ({ logDamage, chosenThrough, state }: Survivor): [Slot, Slot] => {
     const applied = state?.appliedThrough ?? 0;
     return [Math.max(logDamage === null ? chosenThrough : 0, applied), applied];
   };
   const best = survivors.toSorted((a, b) => {
-    const [aKnown, aApplied] = knows(a);
-    const [bKnown, bApplied] = knows(b);
+    const [aKnown, aApplied] = progressOf(a);
+    const [bKnown, bApplied] = progressOf(b);
     return bKnown - aKnown || bApplied - aApplied;
   })[0];
-  if (best === undefined || knows(best)[0] === 0) return null;
+  if (best === undefined || progressOf(best)[0] === 0) return null;
   return { directory: best.directory, replicaId: best.identity?.replicaId ?? null };
 }
 
-function recoveredOf(replayed: Replayed | null): RecoveryPlan['recovered'] {
+function recoveredOf(replayed: RecoveryReplayResult | null): RecoveryPlan['recovered'] {
   if (replayed === null) return null;
   const { state, base, baseSlot } = replayed;
   return {
@@ -273,7 +273,7 @@ function recoveredOf(replayed: Replayed | null): RecoveryPlan['recovered'] {
   };
 }
 
-function salvagedOf(replayed: Replayed | null): RecoveryPlan['salvaged'] {
+function salvagedOf(replayed: RecoveryReplayResult | null): RecoveryPlan['salvaged'] {
   if (replayed === null || replayed.salvaged === null) return null;
   const { directory, head, keysBefore, lost, lostKeys } = replayed.salvaged;
   return { directory, keys: head.keys, keysBefore, lost, lostKeys };

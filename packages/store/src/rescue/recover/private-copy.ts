@@ -21,8 +21,8 @@ import { basename, join, resolve } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { asStoreError } from '../../errors.js';
 import { LevelStore } from '../../leveldb/index.js';
-import { isUnreadable, readFully } from '../../readable.js';
-import { tryDisk } from '../../running/index.js';
+import { isUnreadable, readFully } from '../../read-retry.js';
+import { probeDisk } from '../../running/index.js';
 import { RecoverError } from './recover-error.js';
 
 /** Options of a database that is only used as a lock. */
@@ -31,9 +31,9 @@ const PARTS = ['log', 'state'] as const;
 const PIECE_BYTES = 1024 * 1024;
 const PAGE_BYTES = 4096;
 /** One of these must exist in the data directory of a replica. */
-const SIGNS = ['identity.json', 'acknowledged', ...PARTS];
+const DATA_DIRECTORY_MARKERS = ['identity.json', 'acknowledged', ...PARTS];
 /** Large files that recovery does not need, and LOCK, because closing it would release our lock (POSIX). */
-const LEFT_OUT = new Set(['reserve', 'set-aside', 'state-dropped', 'LOCK', 'LOG', 'LOG.old']);
+const EXCLUDED = new Set(['reserve', 'set-aside', 'state-dropped', 'LOCK', 'LOG', 'LOG.old']);
 
 /**
  * Copies `directory` to `target`, which must not exist. `reads` is called with each path before it is read.
@@ -45,7 +45,7 @@ export async function copyPrivately(
   reads: (path: string) => void = () => undefined,
 ): Promise<void> {
   const original = resolve(directory);
-  if (!SIGNS.some((name) => existsSync(join(original, name))))
+  if (!DATA_DIRECTORY_MARKERS.some((name) => existsSync(join(original, name))))
     throw new RecoverError('no-directory', `${directory} is not the data directory of a replica`);
   mkdirSync(target, { recursive: true });
   const locks: LevelStore[] = [];
@@ -56,7 +56,7 @@ export async function copyPrivately(
       if (existsSync(lock)) locks.push(await holdLock(directory, lock, `${target}-${part}-lock`));
     }
     // Unreadable regions become zeros in the copy, provided the disk can read elsewhere. The original is never written.
-    const onGap = (): void => tryDisk(original, false);
+    const onGap = (): void => probeDisk(original, false);
     for (const name of readdirSync(original))
       await copyReadable(join(original, name), join(target, name), { reads, onGap });
   } catch (error) {
@@ -67,30 +67,30 @@ export async function copyPrivately(
   }
 }
 
-interface Copying {
+interface CopyCallbacks {
   readonly reads: (path: string) => void;
   /** Called for an unreadable region. */
   readonly onGap: () => void;
 }
 
 /** Copies files, directories, and the targets of links. */
-async function copyReadable(from: string, to: string, copying: Copying): Promise<void> {
-  if (LEFT_OUT.has(basename(from))) return;
-  copying.reads(from);
+async function copyReadable(from: string, to: string, callbacks: CopyCallbacks): Promise<void> {
+  if (EXCLUDED.has(basename(from))) return;
+  callbacks.reads(from);
   const info = statSync(from);
   if (info.isDirectory()) {
     mkdirSync(to);
-    for (const name of readdirSync(from)) await copyReadable(join(from, name), join(to, name), copying);
-  } else if (info.isFile()) await copyFile(from, to, copying);
+    for (const name of readdirSync(from)) await copyReadable(join(from, name), join(to, name), callbacks);
+  } else if (info.isFile()) await copyFile(from, to, callbacks);
 }
 
-async function copyFile(from: string, to: string, copying: Copying): Promise<void> {
+async function copyFile(from: string, to: string, callbacks: CopyCallbacks): Promise<void> {
   const source = openSync(from, 'r');
   const target = openSync(to, 'wx');
   const piece = Buffer.allocUnsafeSlow(PIECE_BYTES);
   try {
     for (let position = 0, length = piece.length; length === piece.length; position += length) {
-      length = readSalvaging(source, piece, position, copying);
+      length = readSalvaging(source, piece, position, callbacks);
       writeSync(target, piece, 0, length);
       // Yield to the event loop, so that timers can fire.
       await setImmediate();
@@ -102,7 +102,7 @@ async function copyFile(from: string, to: string, copying: Copying): Promise<voi
 }
 
 /** Like readFully(). If part of the range is unreadable, reads page by page and fills unreadable pages with zeros. */
-function readSalvaging(file: number, piece: Buffer, position: number, { onGap }: Copying): number {
+function readSalvaging(file: number, piece: Buffer, position: number, { onGap }: CopyCallbacks): number {
   try {
     return readFully(file, piece, position);
   } catch (error) {
@@ -122,13 +122,13 @@ function readSalvaging(file: number, piece: Buffer, position: number, { onGap }:
   return length;
 }
 
-async function holdLock(directory: string, lock: string, place: string): Promise<LevelStore> {
+async function holdLock(directory: string, lock: string, lockDirectory: string): Promise<LevelStore> {
   // An earlier attempt may have left one behind.
-  rmSync(place, { recursive: true, force: true });
-  mkdirSync(place);
-  symlinkSync(lock, join(place, 'LOCK'));
+  rmSync(lockDirectory, { recursive: true, force: true });
+  mkdirSync(lockDirectory);
+  symlinkSync(lock, join(lockDirectory, 'LOCK'));
   try {
-    return await LevelStore.open(place, LOCK_OPTIONS);
+    return await LevelStore.open(lockDirectory, LOCK_OPTIONS);
   } catch (error) {
     const { kind, message } = asStoreError(error);
     if (kind === 'locked') throw new RecoverError('locked', `${directory} is in use by another process`);

@@ -14,15 +14,15 @@ import { SLOT_STEP } from '../seed/seed-state.js';
 import { salvageOne, withoutDamagedHistory } from './damaged-states.js';
 import { deleteKeys } from './delete-keys.js';
 import { evidenceOf, inspect, type Survivor, withSalvage } from './inspect.js';
-import type { Patience } from '../../running/index.js';
+import type { DiskWaitOptions } from '../../running/index.js';
 import { copyInChild } from './inspect-child.js';
-import { type Judgement, judge } from './judge.js';
+import { type LogAnalysis, judge } from './log-analysis.js';
 import { describePlan, type RecoveryPlan } from './plan.js';
 import { RecoverError } from './recover-error.js';
-import { baseOf, type Replayed, reachOf, replay } from './replay.js';
+import { baseOf, type RecoveryReplayResult, lastReachableSlot, replay } from './replay.js';
 import { CommandSkipper, type SkipRequest } from './skipped-commands.js';
 
-export interface RecoveryOptions extends Patience {
+export interface RecoveryOptions extends DiskWaitOptions {
   /**
    * Directory for the private copies, which are as large as the originals. Default: the system's temporary directory.
    */
@@ -57,20 +57,23 @@ export interface Recovery {
  */
 export async function openRecovery(
   directories: readonly string[],
-  { scratch = tmpdir(), skip = [], ...patience }: RecoveryOptions = {},
+  { scratch = tmpdir(), skip = [], ...waitOptions }: RecoveryOptions = {},
 ): Promise<Recovery> {
-  refuseTwice(directories);
-  const place = mkdtempSync(join(scratch, 'kvd-recover-'));
-  let replayed: Replayed | null = null;
+  rejectDuplicatePaths(directories);
+  const scratchPath = mkdtempSync(join(scratch, 'kvd-recover-'));
+  let replayed: RecoveryReplayResult | null = null;
   const close = async (): Promise<void> => {
     if (replayed !== null) await closed(replayed.state);
-    rmSync(place, { recursive: true, force: true });
+    rmSync(scratchPath, { recursive: true, force: true });
   };
   try {
-    const { survivors, judgement } = await judgeAll(await inspectAll(directories, place, patience), patience);
+    const { survivors, judgement } = await analyzeAll(
+      await inspectAll(directories, scratchPath, waitOptions),
+      waitOptions,
+    );
     const skipper = new CommandSkipper(skip);
     replayed =
-      (await replayIfPossible(survivors, judgement, place, skipper)) ?? (await salvageOne(survivors));
+      (await replayIfPossible(survivors, judgement, scratchPath, skipper)) ?? (await salvageOne(survivors));
     skipper.checkAllReached(replayed?.baseSlot ?? 0, replayed?.state.appliedThrough ?? 0);
     const plan = describePlan(survivors, judgement, replayed, skipper.skipped);
     return { plan, seed: (cluster) => seed(plan, replayed, cluster), close };
@@ -82,38 +85,41 @@ export async function openRecovery(
 
 async function inspectAll(
   directories: readonly string[],
-  place: string,
-  patience: Patience,
+  scratchPath: string,
+  waitOptions: DiskWaitOptions,
 ): Promise<Survivor[]> {
   const found: Survivor[] = [];
   for (const [index, directory] of directories.entries()) {
-    const copy = join(place, String(index + 1));
-    await copyInChild(directory, copy, patience);
-    found.push(await inspect(directory, copy, patience));
+    const copy = join(scratchPath, String(index + 1));
+    await copyInChild(directory, copy, waitOptions);
+    found.push(await inspect(directory, copy, waitOptions));
   }
   // From a damaged log, only the entries above this slot are needed.
   const knownThrough = Math.max(0, ...found.map((survivor) => evidenceOf(survivor).knownThrough));
   const survivors: Survivor[] = [];
-  for (const survivor of found) survivors.push(await withSalvage(survivor, knownThrough + 1, patience));
-  refuseStrangers(survivors);
+  for (const survivor of found) survivors.push(await withSalvage(survivor, knownThrough + 1, waitOptions));
+  rejectMismatchedSurvivors(survivors);
   return survivors;
 }
 
-interface Judged {
+interface AnalyzedSurvivors {
   readonly survivors: readonly Survivor[];
-  readonly judgement: Judgement;
+  readonly judgement: LogAnalysis;
 }
 
 /** Analyzes the logs. Examines damaged states if no intact one can be replayed up to the last known slot. */
-async function judgeAll(found: readonly Survivor[], patience: Patience): Promise<Judged> {
+async function analyzeAll(
+  found: readonly Survivor[],
+  waitOptions: DiskWaitOptions,
+): Promise<AnalyzedSurvivors> {
   const judgement = judge(found.map(evidenceOf));
-  const through = reachOf(baseOf(found, judgement)?.state?.appliedThrough ?? 0, found, judgement);
+  const through = lastReachableSlot(baseOf(found, judgement)?.state?.appliedThrough ?? 0, found, judgement);
   if (through > 0 && through >= judgement.knownThrough) return { survivors: found, judgement };
-  const survivors = await withoutDamagedHistory(found, patience);
+  const survivors = await withoutDamagedHistory(found, waitOptions);
   return { survivors, judgement: judge(survivors.map(evidenceOf)) };
 }
 
-function refuseTwice(directories: readonly string[]): void {
+function rejectDuplicatePaths(directories: readonly string[]): void {
   const seen = new Set<string>();
   for (const directory of directories) {
     const path = realPath(directory);
@@ -134,7 +140,7 @@ function realPath(directory: string): string {
  * Rejects directories of different clusters, and two directories of the same incarnation: one of those is older and
  * lacks later promises.
  */
-function refuseStrangers(survivors: readonly Survivor[]): void {
+function rejectMismatchedSurvivors(survivors: readonly Survivor[]): void {
   const named = survivors.filter(({ clusterId }) => clusterId !== '');
   const other = named.find(({ clusterId }) => clusterId !== named[0]?.clusterId);
   if (other !== undefined) {
@@ -160,12 +166,12 @@ function refuseStrangers(survivors: readonly Survivor[]): void {
 
 async function replayIfPossible(
   survivors: readonly Survivor[],
-  judgement: Judgement,
-  place: string,
+  judgement: LogAnalysis,
+  scratchPath: string,
   skipper: CommandSkipper,
-): Promise<Replayed | null> {
+): Promise<RecoveryReplayResult | null> {
   try {
-    return await replay(survivors, judgement, place, skipper);
+    return await replay(survivors, judgement, scratchPath, skipper);
   } catch (error) {
     if (error instanceof RecoverError && error.kind === 'unrecoverable') return null;
     throw error;
@@ -174,7 +180,7 @@ async function replayIfPossible(
 
 async function seed(
   plan: RecoveryPlan,
-  replayed: Replayed | null,
+  replayed: RecoveryReplayResult | null,
   { directory, members, revisionStep, deleteKeys: keys = [] }: NewCluster,
 ): Promise<SeededCluster> {
   if (replayed === null)

@@ -1,6 +1,6 @@
 /**
  * Builds the recovered state. It starts from the survivor's state that the logs can be replayed furthest from, and
- * applies the chosen and kept slots to it (judge.ts). It works on private copies, using KvState as a replica does.
+ * applies the chosen and kept slots to it (log-analysis.ts). It works on private copies, using KvState as a replica does.
  */
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -15,7 +15,7 @@ import { damaged } from '../../errors.js';
 import { asPromise, closed } from '../../as-promise.js';
 import { createState, openLog, openState } from './copies.js';
 import type { Survivor } from './inspect.js';
-import type { Judgement } from './judge.js';
+import type { LogAnalysis } from './log-analysis.js';
 import { RecoverError } from './recover-error.js';
 import type { SalvagedState } from './salvage-state.js';
 import type { CommandSkipper } from './skipped-commands.js';
@@ -30,7 +30,7 @@ export interface SalvagedFrom extends SalvagedState {
   readonly directory: string;
 }
 
-export interface Replayed {
+export interface RecoveryReplayResult {
   readonly state: KvState;
   /** The survivor whose state the replay started from; null if it started at slot 1. */
   readonly base: Survivor | null;
@@ -44,24 +44,28 @@ export interface Replayed {
 }
 
 /** The last slot that a state at `appliedThrough` can reach by replaying the logs. */
-export function reachOf(appliedThrough: Slot, survivors: readonly Survivor[], judgement: Judgement): Slot {
+export function lastReachableSlot(
+  appliedThrough: Slot,
+  survivors: readonly Survivor[],
+  analysis: LogAnalysis,
+): Slot {
   let reach = appliedThrough;
   for (;;) {
     const next = logFor(survivors, reach + 1);
     if (next === undefined) break;
     reach = next.chosenThrough;
   }
-  return reach < judgement.knownThrough ? reach : Math.max(reach, judgement.keepThrough);
+  return reach < analysis.knownThrough ? reach : Math.max(reach, analysis.keepThrough);
 }
 
 /**
  * The survivor to start from: the one whose state can be replayed furthest, with ties going to the most recent state.
  * Null means an empty state.
  */
-export function baseOf(survivors: readonly Survivor[], judgement: Judgement): Survivor | null {
+export function baseOf(survivors: readonly Survivor[], analysis: LogAnalysis): Survivor | null {
   const slotOf = (survivor: Survivor | null): Slot => survivor?.state?.appliedThrough ?? 0;
   const candidates = [null, ...survivors.filter(({ state }) => state !== null)];
-  const reach = (survivor: Survivor | null): Slot => reachOf(slotOf(survivor), survivors, judgement);
+  const reach = (survivor: Survivor | null): Slot => lastReachableSlot(slotOf(survivor), survivors, analysis);
   return candidates.reduce((best, next) => {
     const order = reach(next) - reach(best);
     return order > 0 || (order === 0 && slotOf(next) > slotOf(best)) ? next : best;
@@ -75,13 +79,13 @@ export function baseOf(survivors: readonly Survivor[], judgement: Judgement): Su
  */
 export async function replay(
   survivors: readonly Survivor[],
-  judgement: Judgement,
+  analysis: LogAnalysis,
   scratch: string,
   skipper: CommandSkipper,
-): Promise<Replayed> {
-  const base = baseOf(survivors, judgement);
+): Promise<RecoveryReplayResult> {
+  const base = baseOf(survivors, analysis);
   const baseSlot = base?.state?.appliedThrough ?? 0;
-  const through = reachOf(baseSlot, survivors, judgement);
+  const through = lastReachableSlot(baseSlot, survivors, analysis);
   if (through === 0)
     throw new RecoverError(
       'unrecoverable',
@@ -90,16 +94,16 @@ export async function replay(
   const options = { ...DEFAULT_STATE_OPTIONS, isSkipped: skipper.isSkipped };
   const state =
     base === null ? await createState(scratch, options) : await openState(base.stateCopy, options);
-  const logs = new Logs();
+  const logs = new SurvivorLogs();
   try {
     const revisions = new Map<Slot, number>();
     const note = (): void => {
-      if (state.appliedThrough >= Math.min(judgement.knownThrough, through))
+      if (state.appliedThrough >= Math.min(analysis.knownThrough, through))
         revisions.set(state.appliedThrough, state.revision);
     };
     note();
     while (state.appliedThrough < through) {
-      const page = await nextEntries(logs, survivors, judgement, state.appliedThrough + 1);
+      const page = await nextEntries(logs, survivors, analysis, state.appliedThrough + 1);
       for (const entry of page) {
         if (!(await skipper.apply(state, entry))) break;
         if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
@@ -107,7 +111,7 @@ export async function replay(
       }
     }
     await flushOffline(state);
-    const wallMs = await lastWallMs(logs, survivors, judgement.knownThrough);
+    const wallMs = await lastWallMs(logs, survivors, analysis.knownThrough);
     return { state, base, baseSlot, revisions, wallMs, salvaged: null };
   } catch (error) {
     await closed(state);
@@ -126,20 +130,20 @@ function logFor(survivors: readonly Survivor[], slot: Slot): Survivor | undefine
 }
 
 async function nextEntries(
-  logs: Logs,
+  logs: SurvivorLogs,
   survivors: readonly Survivor[],
-  judgement: Judgement,
+  analysis: LogAnalysis,
   slot: Slot,
 ): Promise<readonly LogEntry[]> {
   const survivor = logFor(survivors, slot);
   if (survivor !== undefined) return logs.read(survivor, slot, survivor.chosenThrough);
-  const entry = judgement.slots[slot - judgement.knownThrough - 1]?.entry;
+  const entry = analysis.slots[slot - analysis.knownThrough - 1]?.entry;
   if (!entry) throw damaged(`slot ${slot} is out of reach`);
   return [entry];
 }
 
 /** The logs of the private copies. Each is opened when it is first read. */
-class Logs {
+class SurvivorLogs {
   private readonly open = new Map<Survivor, OrderedLogStore>();
 
   async read(survivor: Survivor, from: Slot, through: Slot): Promise<readonly LogEntry[]> {
@@ -155,7 +159,11 @@ class Logs {
   }
 }
 
-async function lastWallMs(logs: Logs, survivors: readonly Survivor[], through: Slot): Promise<number | null> {
+async function lastWallMs(
+  logs: SurvivorLogs,
+  survivors: readonly Survivor[],
+  through: Slot,
+): Promise<number | null> {
   const survivor = logFor(survivors, through);
   if (survivor === undefined) return null;
   let from = Math.max(survivor.cutThrough + 1, through - TIME_SLOTS + 1);

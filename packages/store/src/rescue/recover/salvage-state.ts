@@ -1,5 +1,5 @@
 /**
- * Builds a new state from the intact records of a damaged one (sift.ts).
+ * Builds a new state from the intact records of a damaged one (extract-records.ts).
  *
  * If the content hash in its head shows that all current records are there, only the history was damaged, and the new
  * state is as good as an intact one. Otherwise records are missing, and each record that is kept must be valid on its
@@ -54,13 +54,13 @@ import { unseal } from '../../bytes/sealed.js';
 import type { OrderedStore, Pair } from '../../database/ordered-store.js';
 import { StoreError } from '../../errors.js';
 import { withoutHistory } from '../seed/seed-state.js';
-import { type NewState, writeState } from './new-state.js';
-import { pairsIn, unreadableKey, unreadableRange } from './sift.js';
+import { type StateBuilder, writeState } from './state-builder.js';
+import { pairsIn, unreadableKey, unreadableRange } from './extract-records.js';
 
 /** A number above this comes from a key that a client wrote directly. No journal has to continue above it. */
 const NUMBER_MAX = 10 ** 14;
 /** Maximum number of lost keys that are listed. The others are only counted. */
-const NAMED_MAX = 1000;
+const LISTED_LOST_KEYS_MAX = 1000;
 
 export interface SalvagedState {
   readonly head: StateHead;
@@ -104,7 +104,7 @@ export async function salvageState(sifted: OrderedStore, directory: string): Pro
   const head = await writeState(directory, (state) => salvage.fill(state));
   if (head.keys === 0) return null;
   const { lost } = salvage;
-  const lostKeys = [...lost].sort().slice(0, NAMED_MAX).map(keyBytes);
+  const lostKeys = [...lost].sort().slice(0, LISTED_LOST_KEYS_MAX).map(keyBytes);
   // The head of an earlier flush does not give the final number of keys.
   const isLast = before !== null && before.appliedThrough === head.appliedThrough;
   return { head, keysBefore: isLast ? before.keys : null, lost: lost.size, lostKeys };
@@ -129,15 +129,15 @@ class Salvage {
     this.revision = before?.revision ?? 0;
   }
 
-  async fill(state: NewState): Promise<StateHead> {
+  async fill(state: StateBuilder): Promise<StateHead> {
     const { before, generation, leases } = this;
     const latestMs = await this.keepIdempotency(state);
-    await this.keepRights(state);
+    await this.keepPermissions(state);
     const clusterMs = before?.clusterMs ?? latestMs;
     for await (const pair of this.all(KIND_JOURNAL)) this.journals.load(...logical(pair));
-    for await (const pair of this.all(KIND_LEASE)) grantAnew(leases, pair, clusterMs);
+    for await (const pair of this.all(KIND_LEASE)) regrantLease(leases, pair, clusterMs);
     this.changes = await lastChanges(this.all(KIND_REVISION));
-    await this.loseAllNamed();
+    await this.markExpectedKeysLost();
     await this.keepKeys(state);
     const level = levelOf(before?.configurations.at(-1)?.configuration);
     // Without the head the cluster version is unknown, and the entries may be the only evidence of journals.
@@ -157,7 +157,7 @@ class Salvage {
   }
 
   /** Keeps the permissions. Without them, any client could read protected keys. */
-  private async keepRights(state: NewState): Promise<void> {
+  private async keepPermissions(state: StateBuilder): Promise<void> {
     const { rights } = this;
     for await (const pair of this.all(KIND_RIGHTS)) {
       rights.load(...logical(pair));
@@ -167,7 +167,7 @@ class Salvage {
   }
 
   /** Keeps the idempotency keys. Returns the time at which the newest one was stored. */
-  private async keepIdempotency(state: NewState): Promise<ClusterMs> {
+  private async keepIdempotency(state: StateBuilder): Promise<ClusterMs> {
     const table = new IdempotencyTable();
     for await (const pair of this.all(KIND_IDEMPOTENCY)) {
       if (table.isFull) break;
@@ -179,7 +179,7 @@ class Salvage {
   }
 
   /** Marks every key that should exist as lost. keepKeys then unmarks those that it finds. */
-  private async loseAllNamed(): Promise<void> {
+  private async markExpectedKeysLost(): Promise<void> {
     const { changes, lost } = this;
     for (const [key, { revision, isDelete }] of changes) {
       this.revision = Math.max(this.revision, revision);
@@ -191,7 +191,7 @@ class Salvage {
     }
   }
 
-  private async keepKeys(state: NewState): Promise<void> {
+  private async keepKeys(state: StateBuilder): Promise<void> {
     const { changes, leases, lost } = this;
     const count = this.rights.accounts.countAnew();
     for await (const pair of this.all(KIND_KEY)) {
@@ -248,7 +248,7 @@ async function lastChanges(revisions: AsyncIterable<Pair>): Promise<Map<string, 
   return changes;
 }
 
-function grantAnew(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
+function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
   const [name, record] = logical(pair);
   const read = new LeaseTable();
   read.loadLease(name, record);

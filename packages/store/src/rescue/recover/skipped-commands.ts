@@ -11,7 +11,7 @@ import {
   type JsonFields,
   NO_TOKEN,
   peekCommand,
-  splitAsked,
+  splitToken,
 } from '@kvd/protocol';
 import { ApplyError, type ApplyFailure, decodeBatch, encodeBatch } from '@kvd/replica';
 import { asPromise } from '../../as-promise.js';
@@ -194,7 +194,7 @@ function without(value: Value, isLeftOut: (part: SlotPart) => boolean): Value {
 
 /** A command that prevents any retry of this one from being applied. It is sent with the same token. */
 function fenceFor(logged: Uint8Array): Uint8Array {
-  const { token, command } = splitAsked(logged);
+  const { token, command } = splitToken(logged);
   const request = outcomeRequestFor(command);
   if (request === null) return NO_COMMAND;
   const fence = encodeCommand(request);

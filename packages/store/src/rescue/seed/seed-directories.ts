@@ -96,21 +96,21 @@ export async function seedDirectories(directory: string, request: SeedRequest): 
   if (existsSync(root) && readdirSync(root).length > 0)
     throw new BackupError('not-empty', `${root} holds something; a new cluster goes into an empty directory`);
   const members = [...request.members].sort((a, b) => a.replicaId - b.replicaId);
-  const places = members.map(({ replicaId }) => join(root, `replica-${replicaId}`));
+  const memberPaths = members.map(({ replicaId }) => join(root, `replica-${replicaId}`));
   try {
-    return await seedAll(places, { ...request, members });
+    return await seedAll(memberPaths, { ...request, members });
   } catch (error) {
-    for (const place of places) rmSync(place, { recursive: true, force: true });
+    for (const memberPath of memberPaths) rmSync(memberPath, { recursive: true, force: true });
     throw error;
   } finally {
     request.snapshot.close();
   }
 }
 
-async function seedAll(places: readonly string[], request: SeedRequest): Promise<SeededCluster> {
+async function seedAll(memberPaths: readonly string[], request: SeedRequest): Promise<SeededCluster> {
   const { clusterId, slot, revisionStep, level } = request;
   const seeds = request.members.map(({ replicaId, role }, i) => {
-    const path = places[i] ?? '';
+    const path = memberPaths[i] ?? '';
     makeDirectory(path);
     const disk = new FileDisk(path);
     return {
@@ -185,8 +185,8 @@ async function install(
   for (;;) {
     const chunk = await asPromise<Uint8Array | null>((done) => snapshot.next(PAGE_BYTES_MAX, done));
     if (chunk === null) break;
-    const turned = seededChunk(chunk, seed);
-    await Promise.all(installers.map((each) => asPromise<void>((done) => each.write(turned, done))));
+    const converted = seededChunk(chunk, seed);
+    await Promise.all(installers.map((each) => asPromise<void>((done) => each.write(converted, done))));
   }
   for (const each of installers) await asPromise<void>((done) => each.finish(seed.slot, done));
 }

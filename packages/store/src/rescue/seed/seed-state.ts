@@ -44,12 +44,12 @@ export interface StateSeed {
 
 /** @throws StoreError damaged; BackupError bad-request if the slot or revision cannot be raised above the snapshot's */
 export function seededChunk(chunk: Uint8Array, seed: StateSeed): Buffer {
-  const turned = (item: SnapshotItem): SnapshotItem => {
+  const convert = (item: SnapshotItem): SnapshotItem => {
     if (item.type === 'record' && !isPresent(item.key))
       throw damaged('the snapshot has records of the history');
     return item.type === 'head' ? { type: 'head', head: seededHead(item.head, seed) } : item;
   };
-  return Buffer.concat(decodeChunk(chunk).map(turned).map(encodeItem));
+  return Buffer.concat(decodeChunk(chunk).map(convert).map(encodeItem));
 }
 
 /** The head of a state without history and leader. Nothing below its revision can be read. */

@@ -1,6 +1,6 @@
 /** Distinguishes bugs in apply from disk failures, and describes them for operators (APPLY-FAILURES, "Detection"). */
 import type { Slot, Value } from '@kvd/paxos';
-import { commandSummary, decodeCommand, type JsonFields, OWN_TOKEN, splitAsked } from '@kvd/protocol';
+import { commandSummary, decodeCommand, type JsonFields, OWN_TOKEN, splitToken } from '@kvd/protocol';
 import { ApplyError, decodeBatch, type Rights } from '@kvd/replica';
 import { StoreError } from '../../errors.js';
 import { QUEUES } from '../queues/queue-keys.js';
@@ -42,7 +42,7 @@ export function describeLoggedCommand(
   bytes: Uint8Array,
   rights: Pick<Rights, 'nameOf'>,
 ): JsonFields & { readonly type: string } {
-  const { token, command } = splitAsked(bytes);
+  const { token, command } = splitToken(bytes);
   const { kind, reason: _freeText, ...summary } = commandSummary(command);
   const name = token === OWN_TOKEN ? '' : rights.nameOf(token);
   return {

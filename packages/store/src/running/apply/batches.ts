@@ -8,7 +8,7 @@ import {
   NO_TOKEN,
   peekCommand,
   type RangeCompare,
-  splitAsked,
+  splitToken,
   type TokenId,
   TOKENS_LEVEL,
   type TxnOperation,
@@ -68,7 +68,7 @@ export const NO_BATCH: DecodedBatch = {
 export function decodeSlot(bytes: Uint8Array): DecodedBatch {
   try {
     const { ballot, clusterMs, wallMs, commands } = decodeBatch(bytes);
-    const asked = commands.map(splitAsked);
+    const asked = commands.map(splitToken);
     return {
       ballot,
       clusterMs,

@@ -14,7 +14,7 @@ import { compareText, keyBytes, keyText } from '../../bytes/bytes.js';
 import type { OrderedStore } from '../../database/ordered-store.js';
 import { getMany, nextPairs, type Steps } from '../../steps.js';
 import { QUEUES } from '../queues/queue-keys.js';
-import { diskRange, textRangeOf } from '../state/key-range.js';
+import { diskRange, keyStringRangeOf } from '../state/key-range.js';
 import { checkRecord } from '../state/kv-record.js';
 import { overlayIn, sizeOfOverlay } from '../state/overlay.js';
 import { checkedPair } from '../state/state-loader.js';
@@ -31,7 +31,7 @@ import {
   type RangeRead,
 } from './batches.js';
 import type { LeaseState, LeaseTable } from './leases.js';
-import { Victims } from './victims.js';
+import { DeleteSet } from './delete-set.js';
 
 /** The limits for a single range deletion. A larger deletion is rejected and deletes nothing. */
 export const DELETE_RANGE_KEYS_MAX = 100_000;
@@ -57,14 +57,14 @@ export function rangesPerSlotMax(level: number): number {
 }
 
 /** Where a state is stored. */
-export interface Disk {
+export interface StateLocation {
   readonly store: OrderedStore;
   readonly generation: number;
 }
 
 /** The on-disk contents of a range, with the in-memory layers that were newer when it was read. */
 export interface LoadedRange {
-  readonly victims: Victims;
+  readonly victims: DeleteSet;
   /** Newest first. Some may have been flushed since, which `victims` does not reflect. */
   readonly layers: readonly Layer[];
 }
@@ -98,7 +98,7 @@ export class GroupTally {
   constructor(private readonly changes: number) {}
 
   /** `hidden` is the number of keys read that are already deleted. */
-  add(range: RangeRead, { length }: Victims, hidden: number): void {
+  add(range: RangeRead, { length }: DeleteSet, hidden: number): void {
     const keys = Math.max(0, length - hidden);
     const left = Math.max(0, keys - this.changes);
     // A key that is deleted in the meantime may appear in many compares, but in only one deletion.
@@ -117,7 +117,7 @@ export class GroupTally {
  * then rejects the same ranges.
  */
 export function* loadRanges(
-  model: Disk,
+  model: StateLocation,
   layers: readonly Layer[],
   groups: readonly RangeGroup[],
   changes: number,
@@ -132,8 +132,8 @@ export function* loadRanges(
 }
 
 /** Returns the live keys in the range, or an error if there are too many. `layers` is ordered newest first. */
-export function liveIn(read: RangeRead, layers: readonly Layer[], disk: Victims): Victims | Failure {
-  const range = textRangeOf(read);
+export function liveIn(read: RangeRead, layers: readonly Layer[], disk: DeleteSet): DeleteSet | Failure {
+  const range = keyStringRangeOf(read);
   const { changed, deleted } = overlayIn(range, layers);
   const live = disk.without(deleted).with([...changed].sort(([a], [b]) => compareText(a, b)));
   if (isCompare(read)) {
@@ -162,7 +162,7 @@ export class CommandTally {
   constructor(private readonly inSlot: SlotTally) {}
 
   /** Adds a range and its keys to the totals. Returns an error if they now exceed a limit. */
-  refusalOf(range: RangeRead, { length, bytes }: Victims): Failure | null {
+  refusalOf(range: RangeRead, { length, bytes }: DeleteSet): Failure | null {
     if (isCompare(range)) {
       this.compared += length;
       if (this.compared <= TXN_COMPARED_KEYS_MAX) return null;
@@ -186,20 +186,20 @@ export class CommandTally {
 
 /** Reads the on-disk contents of a range, up to roughly its key limit plus `margin`. */
 export function* loadRange(
-  { store, generation }: Disk,
+  { store, generation }: StateLocation,
   layers: readonly Layer[],
   read: RangeRead,
   margin: number,
   tally: GroupTally,
 ): Steps<LoadedRange & { readonly isCut: boolean }> {
-  const range = textRangeOf(read);
+  const range = keyStringRangeOf(read);
   const hidden = sizeOfOverlay(overlayIn(range, layers), range);
-  const victimsMax = hidden + keysMaxOf(read) + margin;
-  const victims = new Victims();
+  const keysToReadMax = hidden + keysMaxOf(read) + margin;
+  const victims = new DeleteSet();
   let keptBytes = 0;
   const reader = store.range(diskRange(generation, range));
   try {
-    while (victims.length < victimsMax) {
+    while (victims.length < keysToReadMax) {
       const pairs = yield* nextPairs(reader, LOAD_PAGE);
       if (pairs.length === 0) break;
       for (const pair of pairs) {
@@ -212,7 +212,7 @@ export function* loadRange(
     reader.close();
   }
   tally.add(read, victims, hidden);
-  return { victims, layers, isCut: victims.length >= victimsMax };
+  return { victims, layers, isCut: victims.length >= keysToReadMax };
 }
 
 /**
@@ -236,7 +236,7 @@ export function changesMax(
 }
 
 function overlapsQueues(read: RangeRead): boolean {
-  const { from, to } = textRangeOf(read);
+  const { from, to } = keyStringRangeOf(read);
   return (from < QUEUES || from.startsWith(QUEUES)) && (to === '' || to > QUEUES);
 }
 
@@ -262,7 +262,7 @@ export function largeLeasesOf({ commands }: DecodedBatch, leases: LeaseTable, ke
  * any layer.
  */
 export function* loadLeased(
-  { store, generation }: Disk,
+  { store, generation }: StateLocation,
   layers: readonly Layer[],
   leases: readonly LeaseState[],
 ): Steps<PreparedRanges['leases']> {
@@ -274,7 +274,7 @@ export function* loadLeased(
   try {
     for (const lease of leases) {
       const keys = [...lease.keys].filter(isOnDisk).sort();
-      const victims = new Victims();
+      const victims = new DeleteSet();
       for (let from = 0; from < keys.length; from += LEASED_PAGE) {
         const some = keys.slice(from, from + LEASED_PAGE);
         const records = yield* getMany(

@@ -4,7 +4,7 @@
  * "Exactly once"). The commands themselves are executed in model.ts.
  */
 import {
-  type Asker,
+  type Principal,
   type ClusterMs,
   type Command,
   type CommandResult,
@@ -17,7 +17,7 @@ import type { PreparedRanges, SlotTally } from './delete-ranges.js';
 import type { IdempotencyTable } from './idempotency.js';
 import type { RightsTable } from './rights.js';
 import { largeBytesOf, type Session, type SessionTable } from './sessions.js';
-import type { Taker } from './table.js';
+import type { QuotaOwner } from './table.js';
 
 /**
  * Stored in place of a result after a client queries the outcome of an operation that was never applied. No command
@@ -37,7 +37,7 @@ const SKIPPED = errorResult(
 export type Mutation = Extract<Command, { readonly origin: Origin }>;
 
 /** The context in which a command runs. */
-export interface Call {
+export interface CommandContext {
   /** A number that identifies the slot and the command's index in its batch. */
   readonly position: number;
   readonly wallMs: number;
@@ -48,18 +48,18 @@ export interface Call {
   readonly asker: string;
   readonly isAdmin: boolean;
   /** The token whose quota is charged for the keys written, or null if there is none. */
-  readonly writer: Asker | null;
+  readonly writer: Principal | null;
   /** The owner of the requesting token, used to decide whether it may acquire more resources. */
-  readonly taker: Taker;
+  readonly taker: QuotaOwner;
   readonly principal: string;
   readonly reason: string;
 }
 
 /** Executes the commands. */
-interface Model {
+interface CommandExecutor {
   nowMs(): ClusterMs;
-  run(decoded: Decoded, call: Call): CommandResult;
-  mutate(command: Mutation, call: Call, session: Session): CommandResult;
+  run(decoded: Decoded, call: CommandContext): CommandResult;
+  mutate(command: Mutation, call: CommandContext, session: Session): CommandResult;
   /** True if the command at this position is a placeholder for one that a recovery skips. */
   isSkipped(position: number): boolean;
 }
@@ -71,7 +71,7 @@ export class ExactlyOnce {
 
   constructor(
     tables: { sessions: SessionTable; idempotency: IdempotencyTable; rights: RightsTable },
-    private readonly model: Model,
+    private readonly model: CommandExecutor,
   ) {
     this.sessions = tables.sessions;
     this.idempotency = tables.idempotency;
@@ -85,7 +85,7 @@ export class ExactlyOnce {
   isAnswered(decoded: Decoded, owner: string): boolean {
     if (decoded.type === 'error') return true;
     if (decoded.type === 'keyed') {
-      const key = this.ownKey(decoded.idempotencyKey, owner);
+      const key = this.scopedKey(decoded.idempotencyKey, owner);
       return this.idempotency.resultOf(key) !== undefined || this.isAnswered(decoded.inner, owner);
     }
     const { command } = decoded;
@@ -98,11 +98,14 @@ export class ExactlyOnce {
     );
   }
 
-  runKeyed({ idempotencyKey, bytes, inner }: Extract<Decoded, { type: 'keyed' }>, call: Call): CommandResult {
+  runKeyed(
+    { idempotencyKey, bytes, inner }: Extract<Decoded, { type: 'keyed' }>,
+    call: CommandContext,
+  ): CommandResult {
     // The response would be stored under the key and could itself be queried, and so on indefinitely.
-    if (inner.type === 'plain' && ASKS.has(inner.command.type))
+    if (inner.type === 'plain' && OUTCOME_QUERIES.has(inner.command.type))
       return errorResult('KVD_BAD_REQUEST', 'a request about an outcome cannot have an Idempotency-Key');
-    const key = this.ownKey(idempotencyKey, call.taker.owner);
+    const key = this.scopedKey(idempotencyKey, call.taker.owner);
     const known = this.idempotency.find(key, bytes);
     if (known === 'conflict') {
       return errorResult('KVD_IDEMPOTENCY_CONFLICT', 'this Idempotency-Key was used for another request');
@@ -122,7 +125,7 @@ export class ExactlyOnce {
    * each token, so that no client can obtain another's result. A request from before authentication was enabled may be
    * retried, and must not be applied twice.
    */
-  private ownKey(key: Uint8Array, owner: string): Uint8Array {
+  private scopedKey(key: Uint8Array, owner: string): Uint8Array {
     if (owner === '') return key;
     const own = Buffer.concat([Buffer.from(`${owner}\0`), key]);
     if (this.idempotency.resultOf(own) !== undefined) return own;
@@ -138,7 +141,7 @@ export class ExactlyOnce {
     return this.rights.has(name) || this.rights.wasRevoked(name);
   }
 
-  openSession({ position, taker }: Call, principal: string): CommandResult {
+  openSession({ position, taker }: CommandContext, principal: string): CommandResult {
     if (!this.sessions.mayOpen(taker)) return errorResult('KVD_OVERLOADED', 'too many sessions are open');
     this.sessions.open(position, this.model.nowMs(), taker.owner || principal);
     return { type: 'session', session: position };
@@ -161,7 +164,7 @@ export class ExactlyOnce {
    * Runs a session's command exactly once. A retry gets the stored result. Errors are not stored: they changed nothing,
    * so a later attempt may succeed. (S8)
    */
-  mutateOnce(command: Mutation, call: Call): CommandResult {
+  mutateOnce(command: Mutation, call: CommandContext): CommandResult {
     const { session: id, sequence, lowestUnanswered } = command.origin;
     const session = this.sessions.get(id);
     if (session === undefined) return expired(id);
@@ -173,7 +176,7 @@ export class ExactlyOnce {
     this.sessions.advance(session, lowestUnanswered);
     const stored = session.results.get(sequence);
     if (stored !== undefined) return stored;
-    if (!this.sessions.hasRoom(session, call.taker)) return noRoom(id);
+    if (!this.sessions.hasRoom(session, call.taker)) return tooManyResults(id);
     const result = this.model.mutate(command, call, session);
     // A client that revokes its own token thereby closes this session.
     const isOpen = this.sessions.get(id) === session;
@@ -183,7 +186,7 @@ export class ExactlyOnce {
   }
 
   /** True if there is space for a large result, both in the session and under the idempotency key. */
-  hasRoomForLarge({ idempotencyKey, taker }: Call, session: Session | null): boolean {
+  hasRoomForLarge({ idempotencyKey, taker }: CommandContext, session: Session | null): boolean {
     if (session !== null && !this.sessions.hasRoomForLarge(session)) return false;
     return idempotencyKey.length === 0 || this.idempotency.mayKeepLarge(taker);
   }
@@ -192,24 +195,27 @@ export class ExactlyOnce {
    * Returns the outcome of an operation. If it was not applied, it is fenced: a stored error ensures that it never will
    * be.
    */
-  outcome(id: number, sequence: number, { taker, position }: Call): CommandResult {
+  outcome(id: number, sequence: number, { taker, position }: CommandContext): CommandResult {
     const session = this.sessions.get(id);
     if (session === undefined) return outcomeOf({ status: 'forgotten' });
     const stored = session.results.get(sequence);
-    if (stored !== undefined) return became(stored);
+    if (stored !== undefined) return outcomeFromStored(stored);
     if (sequence < session.lowest) return outcomeOf({ status: 'answered' });
-    if (!this.sessions.hasRoom(session, taker)) return noRoom(id);
+    if (!this.sessions.hasRoom(session, taker)) return tooManyResults(id);
     this.sessions.store(session, sequence, this.fenceAt(position));
     return outcomeOf({ status: 'never' });
   }
 
-  keyedOutcome(idempotencyKey: Uint8Array, { asker, isAdmin, taker, position }: Call): CommandResult {
-    const key = this.ownKey(idempotencyKey, taker.owner);
+  keyedOutcome(
+    idempotencyKey: Uint8Array,
+    { asker, isAdmin, taker, position }: CommandContext,
+  ): CommandResult {
+    const key = this.scopedKey(idempotencyKey, taker.owner);
     // A key that predates authentication may hold another client's result.
-    const isFromBefore = asker !== '' && key === idempotencyKey;
-    if (this.rights.enabled && isFromBefore && !isAdmin) return FOREIGN_KEY;
+    const predatesAuth = asker !== '' && key === idempotencyKey;
+    if (this.rights.enabled && predatesAuth && !isAdmin) return FOREIGN_KEY;
     const kept = this.idempotency.resultOf(key);
-    if (kept !== undefined) return became(kept);
+    if (kept !== undefined) return outcomeFromStored(kept);
     if (!this.idempotency.mayKeep(taker)) return TOO_MANY_KEYS;
     this.idempotency.fence(key, this.fenceAt(position), this.model.nowMs());
     return outcomeOf({ status: 'never' });
@@ -227,7 +233,7 @@ const FOREIGN_KEY = errorResult(
   'this Idempotency-Key is from before the rights: an admin may ask about it, or repeat the request with it',
 );
 
-const ASKS: ReadonlySet<Command['type']> = new Set(['outcome', 'keyed-outcome']);
+const OUTCOME_QUERIES: ReadonlySet<Command['type']> = new Set(['outcome', 'keyed-outcome']);
 
 /** True if the command can modify the state in some circumstances. Its result is then stored for retries. */
 export function mayChange(command: Command): boolean {
@@ -247,12 +253,12 @@ function outcomeOf(outcome: Outcome): CommandResult {
   return { type: 'outcome', outcome };
 }
 
-function became(stored: CommandResult): CommandResult {
+function outcomeFromStored(stored: CommandResult): CommandResult {
   const fenced = stored.type === 'error' && stored.code === 'KVD_FENCED';
   return outcomeOf(fenced ? { status: 'never' } : { status: 'applied', result: stored });
 }
 
-function noRoom(session: number): CommandResult {
+function tooManyResults(session: number): CommandResult {
   return errorResult(
     'KVD_OVERLOADED',
     `session ${session} has too many results that its client has not acknowledged`,

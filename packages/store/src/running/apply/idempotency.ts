@@ -12,7 +12,7 @@ import {
   decodeResult,
   encodeAs,
   encodeResult,
-  Holdings,
+  UsageByOwner,
   IDEMPOTENCY_KEYS_MAX,
   IDEMPOTENCY_TTL_MS,
   OWNER_BYTES_MAX,
@@ -27,7 +27,7 @@ import { decodeBody, unseal } from '../../bytes/sealed.js';
 import { damaged } from '../../errors.js';
 import { KIND_IDEMPOTENCY } from '../state/state-records.js';
 import { largeBytesOf } from './sessions.js';
-import { logicalKey, mayTake, sortMap, Table, type Taker } from './table.js';
+import { logicalKey, isWithinSharedLimit, sortMap, Table, type QuotaOwner } from './table.js';
 
 const DIGEST_BYTES = 16;
 /**
@@ -40,26 +40,29 @@ const LARGE_BYTES_MAX = 64 * 1024 * 1024;
 /** A wildcard digest that matches every command. */
 const ANY_COMMAND = '0'.repeat(2 * DIGEST_BYTES);
 
-interface Kept {
+interface IdempotencyEntry {
   readonly createdMs: ClusterMs;
   readonly digest: string;
   readonly result: CommandResult;
   readonly largeBytes: number;
 }
 
-const KEPT = record<{ createdMs: ClusterMs; digest: Uint8Array; result: Uint8Array }>('kept result', {
-  createdMs: uint('creation'),
-  digest: bin('digest', DIGEST_BYTES),
-  result: bin('result', KEPT_RESULT_BYTES_MAX),
-});
+const IDEMPOTENCY_ENTRY = record<{ createdMs: ClusterMs; digest: Uint8Array; result: Uint8Array }>(
+  'kept result',
+  {
+    createdMs: uint('creation'),
+    digest: bin('digest', DIGEST_BYTES),
+    result: bin('result', KEPT_RESULT_BYTES_MAX),
+  },
+);
 
 export class IdempotencyTable extends Table {
   /** Indexed by key string, in creation order, which is also expiry order. */
-  private readonly kept = new Map<string, Kept>();
+  private readonly kept = new Map<string, IdempotencyEntry>();
 
   private largeBytes = 0;
-  private readonly keysOf = new Holdings();
-  private readonly largeBytesOf = new Holdings();
+  private readonly keysOf = new UsageByOwner();
+  private readonly largeBytesOf = new UsageByOwner();
 
   get size(): number {
     return this.kept.size;
@@ -70,8 +73,8 @@ export class IdempotencyTable extends Table {
     return this.kept.size >= withReserve(IDEMPOTENCY_KEYS_MAX);
   }
 
-  mayKeep(taker: Taker): boolean {
-    return mayTake(taker, this.keysOf.of(taker.owner), this.kept.size, IDEMPOTENCY_KEYS_MAX);
+  mayKeep(taker: QuotaOwner): boolean {
+    return isWithinSharedLimit(taker, this.keysOf.of(taker.owner), this.kept.size, IDEMPOTENCY_KEYS_MAX);
   }
 
   /** Returns the number of the owner's keys that have a stored result. */
@@ -84,8 +87,8 @@ export class IdempotencyTable extends Table {
     return [...this.kept.values()].at(-1)?.createdMs ?? 0;
   }
 
-  mayKeepLarge(taker: Taker): boolean {
-    return mayTake(taker, this.largeBytesOf.of(taker.owner), this.largeBytes, LARGE_BYTES_MAX);
+  mayKeepLarge(taker: QuotaOwner): boolean {
+    return isWithinSharedLimit(taker, this.largeBytesOf.of(taker.owner), this.largeBytes, LARGE_BYTES_MAX);
   }
 
   /**
@@ -112,13 +115,13 @@ export class IdempotencyTable extends Table {
     this.add(key, { createdMs: now, digest: digestOf(command), result, largeBytes: largeBytesOf(result) });
   }
 
-  private add(key: Uint8Array, kept: Kept): void {
+  private add(key: Uint8Array, kept: IdempotencyEntry): void {
     const text = keyText(key);
     const before = this.kept.get(text);
     if (before !== undefined) this.remove(text, before);
     this.kept.set(text, kept);
     this.count(text, kept, 1);
-    this.rewrite(logicalKey(KIND_IDEMPOTENCY, key), null, encodeKept(kept));
+    this.rewrite(logicalKey(KIND_IDEMPOTENCY, key), null, encodeEntry(kept));
   }
 
   expire(now: ClusterMs): void {
@@ -128,13 +131,13 @@ export class IdempotencyTable extends Table {
     }
   }
 
-  private remove(key: string, kept: Kept): void {
+  private remove(key: string, kept: IdempotencyEntry): void {
     this.kept.delete(key);
     this.count(key, kept, -1);
-    this.rewrite(logicalKey(KIND_IDEMPOTENCY, keyBytes(key)), encodeKept(kept), null);
+    this.rewrite(logicalKey(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(kept), null);
   }
 
-  private count(key: string, { largeBytes }: Kept, keys: 1 | -1): void {
+  private count(key: string, { largeBytes }: IdempotencyEntry, keys: 1 | -1): void {
     const owner = ownerIn(key);
     this.keysOf.add(owner, keys);
     this.largeBytes += keys * largeBytes;
@@ -145,11 +148,11 @@ export class IdempotencyTable extends Table {
   load(logical: Buffer, sealed: Buffer): void {
     const { body } = unseal(logical, sealed);
     if (this.isFull) throw damaged('too many idempotency keys');
-    const kept = decodeBody(logical, body, decodeKept);
+    const kept = decodeBody(logical, body, decodeEntry);
     const text = keyText(logical.subarray(1));
     this.kept.set(text, kept);
     this.count(text, kept, 1);
-    this.hash.add(recordHash(logical, encodeKept(kept)));
+    this.hash.add(recordHash(logical, encodeEntry(kept)));
   }
 
   /** Must be called after the last record has been loaded. Sorts the results by expiry. */
@@ -166,12 +169,16 @@ function ownerIn(text: string): string {
   return end > 0 && end <= OWNER_BYTES_MAX ? Buffer.from(text.slice(0, end), 'latin1').toString('utf8') : '';
 }
 
-function encodeKept({ createdMs, digest, result }: Kept): Uint8Array {
-  return encodeAs(KEPT, { createdMs, digest: Buffer.from(digest, 'hex'), result: encodeResult(result) });
+function encodeEntry({ createdMs, digest, result }: IdempotencyEntry): Uint8Array {
+  return encodeAs(IDEMPOTENCY_ENTRY, {
+    createdMs,
+    digest: Buffer.from(digest, 'hex'),
+    result: encodeResult(result),
+  });
 }
 
-function decodeKept(bytes: Uint8Array): Kept {
-  const { createdMs, digest, result: encoded } = decodeAs(KEPT, bytes, 'kept result');
+function decodeEntry(bytes: Uint8Array): IdempotencyEntry {
+  const { createdMs, digest, result: encoded } = decodeAs(IDEMPOTENCY_ENTRY, bytes, 'kept result');
   const result = decodeResult(encoded);
   return { createdMs, digest: Buffer.from(digest).toString('hex'), result, largeBytes: largeBytesOf(result) };
 }

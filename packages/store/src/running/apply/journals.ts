@@ -14,7 +14,7 @@ import type { ClusterId, Slot } from '@kvd/paxos';
 import {
   type ClusterMs,
   encodeAs,
-  Holdings,
+  UsageByOwner,
   JOURNAL_PAGE_MAX,
   journalPrefix,
   type JournalRetention,
@@ -31,15 +31,15 @@ import {
   str,
   uint,
 } from '@kvd/protocol';
-import type { Surplus } from '@kvd/replica';
+import type { JournalSurplus } from '@kvd/replica';
 import { keyBytes } from '../../bytes/bytes.js';
 import { Hash64 } from '../../bytes/content-hash.js';
-import { grownRecord } from '../../bytes/grown-record.js';
+import { extendedRecord } from '../../bytes/extended-record.js';
 import { decodeRecord, seal, unseal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
 import { KIND_JOURNAL } from '../state/state-records.js';
 import { errorResult, type Failure } from './batches.js';
-import { logicalKey, mayTake, type Taker } from './table.js';
+import { logicalKey, isWithinSharedLimit, type QuotaOwner } from './table.js';
 
 /**
  * The offset of a restored cluster's sequence numbers above the old ones. Its slots and revisions have the same offset.
@@ -49,15 +49,15 @@ export const RESTORE_STEP = 1_000_000_000;
  * In a cluster that has no journal yet, numbering starts at a multiple of this, so that the start does not change with
  * every slot.
  */
-const FLOOR_GRAIN = RESTORE_STEP / 1000;
+const FLOOR_GRANULARITY = RESTORE_STEP / 1000;
 const CLUSTER_ID_BYTES = 32;
 /** The retention period is divided into this many time buckets. An entry's age is known to within one bucket. */
-const GRAINS = 16;
-/** One mark for each bucket that overlaps the retention period (at most `GRAINS` + 1), plus one older mark. */
-export const MARKS_MAX = GRAINS + 2;
+const TIME_BUCKETS = 16;
+/** One mark for each bucket that overlaps the retention period (at most `TIME_BUCKETS` + 1), plus one older mark. */
+export const MARKS_MAX = TIME_BUCKETS + 2;
 const KEEP_ALL: JournalRetention = { keepEntries: 0, keepMs: 0 };
 
-interface Stored {
+interface StoredJournal {
   readonly last: number;
   /** The token that created the journal (`Asker.owner`). Empty if there was no token. */
   readonly owner: string;
@@ -65,10 +65,10 @@ interface Stored {
   /** Entries above this number are contiguous. The number of entries below it is unknown. */
   readonly gap: number;
   /** When the journal's numbers were allocated. Empty unless keepMs is greater than 0. */
-  readonly marks: readonly Mark[];
+  readonly marks: readonly JournalTimeMark[];
 }
 
-interface Journal extends Omit<Stored, 'last'> {
+interface Journal extends Omit<StoredJournal, 'last'> {
   last: number;
   /** The prefix of its keys. */
   readonly prefix: string;
@@ -76,7 +76,10 @@ interface Journal extends Omit<Stored, 'last'> {
   readonly nameHash: number;
 }
 
-const JOURNAL = grownRecord<Pick<Stored, 'last' | 'owner'>, Pick<Stored, 'retention' | 'gap' | 'marks'>>(
+const JOURNAL = extendedRecord<
+  Pick<StoredJournal, 'last' | 'owner'>,
+  Pick<StoredJournal, 'retention' | 'gap' | 'marks'>
+>(
   'journal',
   { last: uint('last number'), owner: str('owner', OWNER_BYTES_MAX) },
   {
@@ -85,24 +88,28 @@ const JOURNAL = grownRecord<Pick<Stored, 'last' | 'owner'>, Pick<Stored, 'retent
       keepMs: uint('ms to keep'),
     }),
     gap: uint('end of the last gap'),
-    marks: list('marks', MARKS_MAX, record<Mark>('mark', { last: uint('number'), clusterMs: uint('time') })),
+    marks: list(
+      'marks',
+      MARKS_MAX,
+      record<JournalTimeMark>('mark', { last: uint('number'), clusterMs: uint('time') }),
+    ),
   },
   () => ({ retention: KEEP_ALL, gap: 0, marks: [] }),
   ({ retention, gap }) => keepsAll(retention) && gap === 0,
 );
 
 /** The cluster that allocates the sequence numbers, and the number just below the first one it allocates. */
-interface Home {
+interface SequenceBase {
   readonly cluster: ClusterId;
   readonly floor: number;
 }
 
-const HOME = record<Home>('home of the journals', {
+const SEQUENCE_BASE = record<SequenceBase>('home of the journals', {
   cluster: str('cluster', CLUSTER_ID_BYTES),
   floor: uint('floor'),
 });
 /** The base record is stored under the empty prefix. It exists as soon as any journal does. */
-const HOME_KEY = '';
+const SEQUENCE_BASE_KEY = '';
 
 export const TOO_MANY_JOURNALS = errorResult(
   'KVD_OVERLOADED',
@@ -117,11 +124,11 @@ export class JournalTable {
   /** The table's contribution to the content hash. */
   readonly hash = new Hash64();
   private readonly journals = new Map<string, Journal>();
-  private readonly journalsOf = new Holdings();
+  private readonly journalsOf = new UsageByOwner();
   /** The prefixes of journals that have a retention limit. */
   private readonly trimmed = new Set<string>();
-  private home: Home = { cluster: '', floor: 0 };
-  private hasHome = false;
+  private home: SequenceBase = { cluster: '', floor: 0 };
+  private hasBase = false;
   /** The prefixes of journals to write in the next flush. */
   private readonly dirty = new Set<string>();
 
@@ -136,9 +143,9 @@ export class JournalTable {
   /** Must be called before the commands of each slot, with the cluster that the slot belongs to. */
   enter(cluster: ClusterId, slot: Slot): void {
     // This runs for every slot, not only the first: a restarted replica must start numbering where the others do.
-    if (!this.hasHome && this.size === 0) this.home = { cluster, floor: floorAt(slot) };
+    if (!this.hasBase && this.size === 0) this.home = { cluster, floor: floorAt(slot) };
     else if (cluster !== this.home.cluster) {
-      this.setHome({ cluster, floor: this.highest() + RESTORE_STEP });
+      this.setBase({ cluster, floor: this.highest() + RESTORE_STEP });
       for (const journal of this.journals.values()) {
         const last = journal.last + RESTORE_STEP;
         if (journal.gap > 0) this.put({ ...journal, last, gap: last });
@@ -166,12 +173,17 @@ export class JournalTable {
   }
 
   /** True if the quota owner may create a journal. `begun` is how many it has already created in the same command. */
-  mayBegin(taker: Taker, begun = 0): boolean {
-    return mayTake(taker, this.journalsOf.of(taker.owner) + begun, this.size + begun, JOURNALS_MAX);
+  mayBegin(taker: QuotaOwner, begun = 0): boolean {
+    return isWithinSharedLimit(
+      taker,
+      this.journalsOf.of(taker.owner) + begun,
+      this.size + begun,
+      JOURNALS_MAX,
+    );
   }
 
   /** Records the last number allocated under the prefix. */
-  give(prefix: string, last: number, { owner }: Pick<Taker, 'owner'>, now: ClusterMs): void {
+  give(prefix: string, last: number, { owner }: Pick<QuotaOwner, 'owner'>, now: ClusterMs): void {
     const journal = this.journals.get(prefix) ?? newJournal(prefix, owner);
     const { keepMs } = journal.retention;
     if (journal.last > 0 && keepMs === 0) {
@@ -180,14 +192,15 @@ export class JournalTable {
       journal.last = last;
       this.hash.add(hashOf(journal));
       this.dirty.add(prefix);
-    } else this.put({ ...journal, last, marks: marked(journal.marks, { last, clusterMs: now }, keepMs) });
+    } else
+      this.put({ ...journal, last, marks: withTimeMark(journal.marks, { last, clusterMs: now }, keepMs) });
   }
 
   /**
    * Records an entry that was written directly by its key, as `kvctl load` does with the entries of another cluster.
    * The next number allocated will be above it.
    */
-  note({ prefix, number }: Numbered, taker: Taker, now: ClusterMs): void {
+  note({ prefix, number }: NumberedKey, taker: QuotaOwner, now: ClusterMs): void {
     const last = this.lastOf(prefix);
     if (number <= last || !(this.has(prefix) || this.mayBegin(taker))) return;
     if (number > last + 1)
@@ -196,14 +209,19 @@ export class JournalTable {
   }
 
   /** Sets the retention policy. The age of existing entries is counted from now. */
-  keep(prefix: string, retention: JournalRetention, { owner }: Pick<Taker, 'owner'>, now: ClusterMs): void {
+  keep(
+    prefix: string,
+    retention: JournalRetention,
+    { owner }: Pick<QuotaOwner, 'owner'>,
+    now: ClusterMs,
+  ): void {
     const journal = this.journals.get(prefix) ?? newJournal(prefix, owner);
     const { last } = journal;
-    this.put({ ...journal, retention, marks: marked([], { last, clusterMs: now }, retention.keepMs) });
+    this.put({ ...journal, retention, marks: withTimeMark([], { last, clusterMs: now }, retention.keepMs) });
   }
 
   /** Yields, for each journal, the entries that fall outside its retention policy. */
-  *surplus(now: ClusterMs, prefixes: Iterable<string> = this.trimmed): Generator<Surplus> {
+  *surplus(now: ClusterMs, prefixes: Iterable<string> = this.trimmed): Generator<JournalSurplus> {
     for (const prefix of prefixes) {
       const journal = this.journals.get(prefix);
       if (journal === undefined || keepsAll(journal.retention)) continue;
@@ -211,7 +229,7 @@ export class JournalTable {
       const { keepEntries, keepMs } = retention;
       // Count only the numbers above the last gap, because the number of entries below it is unknown.
       const byCount = last - Math.max(this.home.floor, gap) > keepEntries ? last - keepEntries : 0;
-      const byAge = givenBy(marks, now - keepMs);
+      const byAge = lastAllocatedBy(marks, now - keepMs);
       const through = keepEntries === 0 ? byAge : keepMs === 0 ? byCount : Math.min(byCount, byAge);
       if (through > 0) yield { prefix, before: through + 1 };
     }
@@ -222,7 +240,7 @@ export class JournalTable {
    * this state starts numbering far above `highest` and all known numbers.
    */
   distrust(highest: number): void {
-    this.setHome({ cluster: '', floor: Math.max(this.home.floor, highest) });
+    this.setBase({ cluster: '', floor: Math.max(this.home.floor, highest) });
     for (const prefix of this.journals.keys()) this.dirty.add(prefix);
   }
 
@@ -233,7 +251,7 @@ export class JournalTable {
       const journal = this.journals.get(prefix);
       return {
         key,
-        value: seal(key, flush, journal ? encodeAs(JOURNAL, journal) : encodeAs(HOME, this.home)),
+        value: seal(key, flush, journal ? encodeAs(JOURNAL, journal) : encodeAs(SEQUENCE_BASE, this.home)),
       };
     });
     this.dirty.clear();
@@ -244,15 +262,15 @@ export class JournalTable {
   load(logical: Buffer, sealed: Buffer): void {
     const { body } = unseal(logical, sealed);
     const prefix = logical.toString('utf8', 1);
-    if (prefix === HOME_KEY) {
-      this.home = decodeRecord(logical, body, HOME);
-      this.hasHome = true;
-      this.hash.add(hashOfHome(this.home));
+    if (prefix === SEQUENCE_BASE_KEY) {
+      this.home = decodeRecord(logical, body, SEQUENCE_BASE);
+      this.hasBase = true;
+      this.hash.add(hashOfBase(this.home));
     } else this.insert(asJournal(prefix, decodeRecord(logical, body, JOURNAL)));
   }
 
   private put(journal: Journal): void {
-    if (!this.hasHome) this.setHome(this.home);
+    if (!this.hasBase) this.setBase(this.home);
     this.insert(journal);
     this.dirty.add(journal.prefix);
   }
@@ -268,12 +286,12 @@ export class JournalTable {
     else this.trimmed.add(prefix);
   }
 
-  private setHome(home: Home): void {
-    if (this.hasHome) this.hash.subtract(hashOfHome(this.home));
+  private setBase(home: SequenceBase): void {
+    if (this.hasBase) this.hash.subtract(hashOfBase(this.home));
     this.home = home;
-    this.hasHome = true;
-    this.hash.add(hashOfHome(home));
-    this.dirty.add(HOME_KEY);
+    this.hasBase = true;
+    this.hash.add(hashOfBase(home));
+    this.dirty.add(SEQUENCE_BASE_KEY);
   }
 
   /**
@@ -287,13 +305,13 @@ export class JournalTable {
   }
 }
 
-export type Numbered = NonNullable<ReturnType<typeof numberInKey>>;
+export type NumberedKey = NonNullable<ReturnType<typeof numberInKey>>;
 
 /**
  * Returns the sequence number in a key that has the form of one generated at this cluster version, otherwise null.
  * `key` is a key string (`keyText()`).
  */
-export function numberIn(key: string, level = LEVEL): Numbered | null {
+export function numberIn(key: string, level = LEVEL): NumberedKey | null {
   return key.startsWith('kvd/') ? numberInKey(keyBytes(key).toString('utf8'), level) : null;
 }
 
@@ -301,13 +319,13 @@ export function numberIn(key: string, level = LEVEL): Numbered | null {
  * Allocates the sequence numbers for one command. They take effect when `commit()` is called, together with the
  * command's changes.
  */
-export class NewNumbers {
+export class SequenceAllocator {
   private readonly last = new Map<string, number>();
   private begun = 0;
 
   constructor(
     private readonly table: JournalTable,
-    private readonly taker: Taker,
+    private readonly taker: QuotaOwner,
   ) {}
 
   /**
@@ -353,7 +371,7 @@ function firstFree(from: number, isFree: (number: number) => boolean): number | 
 
 /** Returns the number before the first one of a journal that is created at this slot. */
 function floorAt(slot: Slot): number {
-  return slot < RESTORE_STEP ? 0 : slot - (slot % FLOOR_GRAIN);
+  return slot < RESTORE_STEP ? 0 : slot - (slot % FLOOR_GRANULARITY);
 }
 
 function keepsAll({ keepEntries, keepMs }: JournalRetention): boolean {
@@ -364,7 +382,7 @@ function newJournal(prefix: string, owner: string): Journal {
   return asJournal(prefix, { last: 0, owner, retention: KEEP_ALL, gap: 0, marks: [] });
 }
 
-function asJournal(prefix: string, stored: Stored): Journal {
+function asJournal(prefix: string, stored: StoredJournal): Journal {
   return { ...stored, prefix, nameHash: crc32(`${prefix}\0${stored.owner}`) };
 }
 
@@ -387,7 +405,7 @@ function hashOf({ nameHash, last, retention, gap, marks }: Journal): Hash64 {
   return scratch;
 }
 
-function hashOfHome({ cluster, floor }: Home): Hash64 {
+function hashOfBase({ cluster, floor }: SequenceBase): Hash64 {
   scratch.a = 4;
   scratch.b = 4;
   scratch.mix(crc32(cluster));
@@ -399,7 +417,7 @@ function hashOfHome({ cluster, floor }: Home): Hash64 {
 // time.
 
 /** Records that all numbers up to `last` had been allocated by this time. */
-export interface Mark {
+export interface JournalTimeMark {
   readonly last: number;
   readonly clusterMs: ClusterMs;
 }
@@ -408,18 +426,22 @@ export interface Mark {
  * Returns the marks in ascending order, with the new one added. Returns none if `keepMs` is 0, because entry ages are
  * then not needed.
  */
-export function marked(marks: readonly Mark[], next: Mark, keepMs: number): readonly Mark[] {
+export function withTimeMark(
+  marks: readonly JournalTimeMark[],
+  next: JournalTimeMark,
+  keepMs: number,
+): readonly JournalTimeMark[] {
   if (keepMs === 0) return [];
-  const grainMs = Math.ceil(keepMs / GRAINS);
-  const grainOf = ({ clusterMs }: Mark): number => Math.floor(clusterMs / grainMs);
-  const earlier = marks.filter((mark) => grainOf(mark) < grainOf(next));
+  const bucketMs = Math.ceil(keepMs / TIME_BUCKETS);
+  const bucketOf = ({ clusterMs }: JournalTimeMark): number => Math.floor(clusterMs / bucketMs);
+  const earlier = marks.filter((mark) => bucketOf(mark) < bucketOf(next));
   // The newest of the expired marks subsumes the others.
   const old = earlier.findLastIndex(({ clusterMs }) => clusterMs + keepMs <= next.clusterMs);
   return [...earlier.slice(Math.max(0, old)), next];
 }
 
 /** Returns the last number known to have been allocated by this time, or 0 if there is none. */
-export function givenBy(marks: readonly Mark[], clusterMs: ClusterMs): number {
+export function lastAllocatedBy(marks: readonly JournalTimeMark[], clusterMs: ClusterMs): number {
   return marks.findLast((mark) => mark.clusterMs <= clusterMs)?.last ?? 0;
 }
 

@@ -3,7 +3,7 @@
  * which creates one revision and updates the hashes, the history, the leases and the watchers. (ARCHITECTURE,
  * "History")
  */
-import { isOfPrograms, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
+import { isSystemKey, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
 import type { TakenRevision } from '@kvd/replica';
 import { compareText, keyBytes } from '../../bytes/bytes.js';
 import { Hash64 } from '../../bytes/content-hash.js';
@@ -28,21 +28,21 @@ import {
 } from '../state/kv-record.js';
 import type { KvStateOptions } from '../state/kv-state-options.js';
 import { generationPrefix, kvKey, type StateHead, stateKey, userKey } from '../state/state-records.js';
-import { completed } from '../state/values-apart.js';
+import { completed } from '../state/out-of-line-values.js';
 import { type Layer, WriteBack } from '../state/write-back.js';
-import type { Accounts } from './accounts.js';
+import type { QuotaAccounts } from './quota-accounts.js';
 import type { LoadedRange } from './delete-ranges.js';
 import type { LeaseState, LeaseTable } from './leases.js';
-import { Victims } from './victims.js';
+import { DeleteSet } from './delete-set.js';
 
 const NO_LEASE = { id: 0 };
-const TOGETHER_KEYS = 256;
+const BULK_DELETE_KEYS_MIN = 256;
 const FEW_RANGES = 8;
 /** The size of the numeric fields in a revision note, and the overhead of a version beyond its key and record. */
 const NOTE_BYTES = 32;
 const VERSION_BYTES = 48;
 /** The size limit for events that are pending delivery to watchers. */
-const TAKEN_BYTES_MAX = 64 * 1024 * 1024;
+const PENDING_EVENT_BYTES_MAX = 64 * 1024 * 1024;
 
 export class KeySpace {
   readonly writeBack: WriteBack;
@@ -58,7 +58,7 @@ export class KeySpace {
   private watched = false;
   private taken: TakenRevision[] = [];
   /** Size of the records in all events since the last takeRevisions(). */
-  private takenBytes = 0;
+  private pendingEventBytes = 0;
   private readonly generation: number;
   private readonly prefix: Buffer;
 
@@ -66,7 +66,7 @@ export class KeySpace {
     private readonly store: OrderedStore,
     head: StateHead,
     readonly leases: LeaseTable,
-    private readonly accounts: Accounts,
+    private readonly accounts: QuotaAccounts,
     private readonly options: KvStateOptions,
   ) {
     this.generation = head.generation;
@@ -81,7 +81,7 @@ export class KeySpace {
   }
 
   get togetherKeys(): number {
-    return this.options.togetherKeys ?? TOGETHER_KEYS;
+    return this.options.togetherKeys ?? BULK_DELETE_KEYS_MIN;
   }
 
   /**
@@ -165,17 +165,17 @@ export class KeySpace {
   }
 
   /** Like `commit()`, for changes that include bulk deletions. */
-  commitLarge(changes: readonly (Change | Victims)[], note: RevisionNote): Revision {
+  commitLarge(changes: readonly (Change | DeleteSet)[], note: RevisionNote): Revision {
     this.hashes.add(this.hash);
     this.revision += 1;
     const { revision } = this;
     const events = changes.map((change) => {
-      if (!(change instanceof Victims)) return this.change(change);
+      if (!(change instanceof DeleteSet)) return this.change(change);
       this.delete(change);
       return change;
     });
     this.history.active.revisions.addLarge(revision, note, new EventList(events));
-    if (this.watched) this.taken.push({ revision, note, events: [], untold: hullOf(changes) });
+    if (this.watched) this.taken.push({ revision, note, events: [], untold: boundingRangeOf(changes) });
     return revision;
   }
 
@@ -183,15 +183,15 @@ export class KeySpace {
    * Returns the changes that delete these keys: one per key, or a single bulk deletion if there are very many. `ranges`
    * is the number of ranges deleted at once, which may each be small but large in total.
    */
-  changesOf(victims: Victims, ranges = 1): readonly (Change | Victims)[] {
+  changesOf(deleteSet: DeleteSet, ranges = 1): readonly (Change | DeleteSet)[] {
     const togetherKeys = ranges > FEW_RANGES ? this.togetherKeys / FEW_RANGES : this.togetherKeys;
-    if (victims.length >= togetherKeys && victims.isWhole) return [victims];
-    return this.singleChangesOf(victims);
+    if (deleteSet.length >= togetherKeys && deleteSet.isWhole) return [deleteSet];
+    return this.singleChangesOf(deleteSet);
   }
 
-  private singleChangesOf(victims: Victims): readonly Change[] {
-    return victims.keys.map((key, i) => {
-      const record = victims.recordAt(i);
+  private singleChangesOf(deleteSet: DeleteSet): readonly Change[] {
+    return deleteSet.keys.map((key, i) => {
+      const record = deleteSet.recordAt(i);
       return { key, before: record === null ? this.before(key) : record, after: null };
     });
   }
@@ -200,49 +200,49 @@ export class KeySpace {
    * Returns the same keys with all their records loaded. Whether records were omitted when the range was read depends
    * on what this replica had flushed, so it must not affect how the keys are deleted.
    */
-  withAllRecords(victims: Victims): Victims {
-    if (victims.isWhole) return victims;
-    const whole = new Victims();
-    for (const { key, before } of this.singleChangesOf(victims)) whole.add(key, before as KvRecord);
+  withAllRecords(deleteSet: DeleteSet): DeleteSet {
+    if (deleteSet.isWhole) return deleteSet;
+    const whole = new DeleteSet();
+    for (const { key, before } of this.singleChangesOf(deleteSet)) whole.add(key, before as KvRecord);
     return whole;
   }
 
   /** Records how much space a change takes in the history. */
   private measure(key: string, bytes: number): void {
-    this.meters[isOfPrograms(key) ? 'programs' : 'others'].add(this.revision, bytes);
+    this.meters[isSystemKey(key) ? 'programs' : 'others'].add(this.revision, bytes);
   }
 
-  private delete(victims: Victims): void {
-    const { keys } = victims;
-    const bytes = keys.reduce((sum, { length }) => sum + bytesOfChange(length, 0), victims.bytes);
+  private delete(deleteSet: DeleteSet): void {
+    const { keys } = deleteSet;
+    const bytes = keys.reduce((sum, { length }) => sum + bytesOfChange(length, 0), deleteSet.bytes);
     this.measure(keys[0] ?? '', bytes);
-    this.keys -= victims.length;
-    this.hash.subtract(victims.hash);
-    this.history.active.addDeletion(victims, this.revision);
-    this.writeBack.active.delete(victims);
-    if (victims.leased === 0 && this.accounts.isEmpty) return;
-    for (const [i, key] of victims.keys.entries()) {
-      const record = victims.recordAt(i) as KvRecord;
+    this.keys -= deleteSet.length;
+    this.hash.subtract(deleteSet.hash);
+    this.history.active.addDeletion(deleteSet, this.revision);
+    this.writeBack.active.delete(deleteSet);
+    if (deleteSet.leased === 0 && this.accounts.isEmpty) return;
+    for (const [i, key] of deleteSet.keys.entries()) {
+      const record = deleteSet.recordAt(i) as KvRecord;
       this.moveLease(key, leaseOf(record), 0);
       this.accounts.count(key, record, -1);
     }
   }
 
   /** Returns the changes that delete a lease's keys. `loaded` holds their on-disk records, if they were prefetched. */
-  endOf(lease: LeaseState, loaded: LoadedRange | undefined): readonly (Change | Victims)[] {
+  endOf(lease: LeaseState, loaded: LoadedRange | undefined): readonly (Change | DeleteSet)[] {
     const keys = [...lease.keys].sort();
     if (loaded === undefined) return keys.map((key) => ({ key, before: this.before(key), after: null }));
     const layers = [...new Set([...this.writeBack.layers(), ...loaded.layers])];
-    const victims = new Victims();
-    for (const key of keys) victims.add(key, this.recordIn(key, layers, loaded.victims));
-    return this.changesOf(victims);
+    const deleteSet = new DeleteSet();
+    for (const key of keys) deleteSet.add(key, this.recordIn(key, layers, loaded.victims));
+    return this.changesOf(deleteSet);
   }
 
   /**
    * Returns the record of an existing key, from one of the layers or from disk.
    * @throws StoreError damaged
    */
-  private recordIn(key: string, layers: readonly Layer[], disk: Victims): KvRecord {
+  private recordIn(key: string, layers: readonly Layer[], disk: DeleteSet): KvRecord {
     const layer = layers.find((each) => each.get(key) !== undefined);
     const record = layer === undefined ? disk.recordAt(disk.indexOf(key)) : layer.get(key);
     if (record) return record;
@@ -260,7 +260,7 @@ export class KeySpace {
   takeRevisions(): readonly TakenRevision[] {
     const { taken } = this;
     if (taken.length > 0) this.taken = [];
-    this.takenBytes = 0;
+    this.pendingEventBytes = 0;
     return taken;
   }
 
@@ -298,8 +298,8 @@ export class KeySpace {
    */
   private tell(changes: readonly Change[], note: RevisionNote): void {
     for (const { before, after } of changes)
-      for (const record of [before, after]) if (record !== null) this.takenBytes += sizeOf(record);
-    if (this.takenBytes > TAKEN_BYTES_MAX) return;
+      for (const record of [before, after]) if (record !== null) this.pendingEventBytes += sizeOf(record);
+    if (this.pendingEventBytes > PENDING_EVENT_BYTES_MAX) return;
     const { revision } = this;
     this.taken.push({ revision, note, events: changes.map((change) => this.eventOf(change)) });
   }
@@ -315,8 +315,8 @@ export class KeySpace {
   private superseded(key: string, record: KvRecord): KvRecord {
     if (!isStub(record)) return Buffer.from(record);
     const cached = this.writeBack.cache.get(key);
-    const isIt = cached && modRevisionOf(cached) === modRevisionOf(record);
-    return isIt ? cached : this.withValue(keyBytes(key), record);
+    const isSameVersion = cached && modRevisionOf(cached) === modRevisionOf(record);
+    return isSameVersion ? cached : this.withValue(keyBytes(key), record);
   }
 }
 
@@ -330,9 +330,9 @@ const bytesOfChange = (key: number, before: number | null): number =>
   EVENT_BYTES + key + (before === null ? 0 : VERSION_BYTES + key + before);
 
 /** Returns the smallest range that covers all changed keys. */
-function hullOf(changes: readonly (Change | Victims)[]): TakenRevision['untold'] {
+function boundingRangeOf(changes: readonly (Change | DeleteSet)[]): TakenRevision['untold'] {
   const ends = changes.flatMap((change) =>
-    change instanceof Victims ? [change.keys[0] as string, change.keys.at(-1) as string] : [change.key],
+    change instanceof DeleteSet ? [change.keys[0] as string, change.keys.at(-1) as string] : [change.key],
   );
   const inOrder = ends.sort(compareText);
   return { from: keyBytes(inOrder[0] ?? ''), to: keyBytes(`${inOrder.at(-1) ?? ''}\0`) };
@@ -342,11 +342,11 @@ function hullOf(changes: readonly (Change | Victims)[]): TakenRevision['untold']
 // state.
 
 /** The number of revisions whose hash is retained. They take half a megabyte in total. */
-const KEPT = 2 ** 16;
+const RETAINED_HASHES = 2 ** 16;
 
 class RecentHashes {
   /** Two numbers per revision. New entries overwrite the oldest. */
-  private readonly halves = new Uint32Array(2 * KEPT);
+  private readonly halves = new Uint32Array(2 * RETAINED_HASHES);
   private first: Revision;
   private end: Revision;
 
@@ -358,16 +358,16 @@ class RecentHashes {
 
   /** Adds the hash of the next revision. */
   add({ a, b }: Hash64): void {
-    const place = 2 * (this.end % KEPT);
-    this.halves[place] = a;
-    this.halves[place + 1] = b;
+    const offset = 2 * (this.end % RETAINED_HASHES);
+    this.halves[offset] = a;
+    this.halves[offset + 1] = b;
     this.end += 1;
-    this.first = Math.max(this.first, this.end - KEPT);
+    this.first = Math.max(this.first, this.end - RETAINED_HASHES);
   }
 
   at(revision: Revision): Hash64 | undefined {
     if (revision < this.first || revision >= this.end) return undefined;
-    const place = 2 * (revision % KEPT);
-    return new Hash64(this.halves[place], this.halves[place + 1]);
+    const offset = 2 * (revision % RETAINED_HASHES);
+    return new Hash64(this.halves[offset], this.halves[offset + 1]);
   }
 }

@@ -8,7 +8,7 @@
 import {
   type ClusterMs,
   encodeAs,
-  Holdings,
+  UsageByOwner,
   LEASE_PAGE_MAX,
   type LeaseId,
   LEASES_MAX,
@@ -21,13 +21,13 @@ import {
 } from '@kvd/protocol';
 import { keyBytes, keyText, numberKey, U53_BYTES } from '../../bytes/bytes.js';
 import { Hash64, recordHash } from '../../bytes/content-hash.js';
-import { grownRecord } from '../../bytes/grown-record.js';
+import { extendedRecord } from '../../bytes/extended-record.js';
 import { type LeaseName, longLeaseId, readLease, writeLease } from '../state/kv-record.js';
 import { decodeRecord, unseal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
 import { KIND_LEASE, KIND_LEASED } from '../state/state-records.js';
-import { mayTake, sortMap, Table, type Taker } from './table.js';
+import { isWithinSharedLimit, sortMap, Table, type QuotaOwner } from './table.js';
 
 export interface LeaseState extends LeaseName {
   readonly ttlMs: number;
@@ -45,7 +45,7 @@ const LEASED_PREFIX = String.fromCharCode(KIND_LEASED);
 const EMPTY = new Uint8Array(0);
 const DUE_KEYS_MAX = 10_000;
 
-const LEASE = grownRecord<Pick<LeaseState, 'ttlMs' | 'expiresMs'>, Pick<LeaseState, 'owner'>>(
+const LEASE = extendedRecord<Pick<LeaseState, 'ttlMs' | 'expiresMs'>, Pick<LeaseState, 'owner'>>(
   'lease',
   { ttlMs: uint('time to live'), expiresMs: uint('end') },
   // Absent for leases granted without a token, and in older data directories.
@@ -57,7 +57,7 @@ const LEASE = grownRecord<Pick<LeaseState, 'ttlMs' | 'expiresMs'>, Pick<LeaseSta
 export class LeaseTable extends Table {
   /** The leases by id, in ascending order while `isInOrder` is true. */
   private readonly leases = new Map<LeaseId, LeaseState>();
-  private readonly leasesOf = new Holdings();
+  private readonly leasesOf = new UsageByOwner();
   private isInOrder = true;
   /** An upper bound on the ids in `leases`. */
   private highest: LeaseId = 0;
@@ -77,8 +77,8 @@ export class LeaseTable extends Table {
     return size;
   }
 
-  mayGrant(taker: Taker): boolean {
-    return mayTake(taker, this.leasesOf.of(taker.owner), this.leases.size, LEASES_MAX);
+  mayGrant(quotaOwner: QuotaOwner): boolean {
+    return isWithinSharedLimit(quotaOwner, this.leasesOf.of(quotaOwner.owner), this.leases.size, LEASES_MAX);
   }
 
   /** Returns the number of leases that the owner holds. */
@@ -99,7 +99,7 @@ export class LeaseTable extends Table {
 
   /** The caller must ensure that the id is unused. */
   grant(name: LeaseName, terms: Pick<LeaseState, 'ttlMs' | 'expiresMs' | 'owner'>): void {
-    this.bury(name.id);
+    this.queueEndedKeyDeletions(name.id);
     this.leasesOf.add(terms.owner, 1);
     this.isInOrder &&= name.id > this.highest;
     this.highest = Math.max(this.highest, name.id);
@@ -110,7 +110,7 @@ export class LeaseTable extends Table {
    * Queues the deletion of a removed lease's key attachment records immediately. The next lease with the same id may
    * have the same keys, and its records must not be deleted afterward.
    */
-  private bury(id: LeaseId): void {
+  private queueEndedKeyDeletions(id: LeaseId): void {
     const ended = this.ended.get(id);
     if (ended === undefined) return;
     this.ended.delete(id);
@@ -172,7 +172,7 @@ export class LeaseTable extends Table {
     }
     due.sort((a, b) => a.expiresMs - b.expiresMs || a.id - b.id);
     const rounds: LeaseState[][] = [];
-    const taken = new Holdings();
+    const taken = new UsageByOwner();
     for (const lease of due) {
       const round = taken.of(lease.owner);
       if (round === max) continue;

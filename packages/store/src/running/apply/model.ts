@@ -5,15 +5,15 @@
  */
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
 import {
-  type Asker,
+  type Principal,
   type AuthReport,
   type ClusterMs,
   type Command,
   type CommandResult,
   DELETED_STEPS_MAX,
-  type Held,
+  type HeldResourceCounts,
   HISTORY_LEVEL,
-  holdsPrograms,
+  overlapsSystemKeys,
   IDENTITY_LEVEL,
   JOBS_LEVEL,
   journalPrefix,
@@ -45,12 +45,12 @@ import type { OrderedStore } from '../../database/ordered-store.js';
 import type { Steps } from '../../steps.js';
 import { CompactedRevision } from '../history/compacted-revision.js';
 import { VersionSpans } from '../history/version-spans.js';
-import { Dealer, type ReplacedJobs, type Settlement } from '../queues/dealer.js';
+import { JobDispatcher, type ReplacedJobs, type DispatchTriggers } from '../queues/job-dispatcher.js';
 import { containsQueueKeys, QUEUES } from '../queues/queue-keys.js';
 import type { QueueTable } from '../queues/queue-table.js';
-import { tendQueues } from '../queues/tend-queues.js';
+import { applyQueueTimers } from '../queues/apply-queue-timers.js';
 import { addConfiguration, levelAt, trimConfigurations } from '../state/configurations.js';
-import type { TextRange } from '../state/key-range.js';
+import type { KeyStringRange } from '../state/key-range.js';
 import { type Change, type KvRecord, leaseName } from '../state/kv-record.js';
 import type { KvStateOptions } from '../state/kv-state-options.js';
 import type { LoadedState, Tables } from '../state/state-loader.js';
@@ -67,17 +67,17 @@ import {
   plainOf,
 } from './batches.js';
 import { CommandTally, liveIn, type PreparedRanges, type SlotTally } from './delete-ranges.js';
-import { type Call, ExactlyOnce, mayChange, type Mutation } from './exactly-once.js';
+import { type CommandContext, ExactlyOnce, mayChange, type Mutation } from './exactly-once.js';
 import type { IdempotencyTable } from './idempotency.js';
-import { type JournalTable, NewNumbers, numberIn, TOO_MANY_JOURNALS } from './journals.js';
-import { RightsJudge } from './judge.js';
+import { type JournalTable, SequenceAllocator, numberIn, TOO_MANY_JOURNALS } from './journals.js';
+import { PermissionChecker } from './permission-checker.js';
 import { KeySpace } from './key-space.js';
 import type { LeaseTable } from './leases.js';
 import type { RightsTable } from './rights.js';
 import { largeBytesOf, type Session, type SessionTable } from './sessions.js';
-import type { Taker } from './table.js';
-import { isFailure, type LiveIn, noLease, runTxn, type TxnCall } from './txn.js';
-import { Victims } from './victims.js';
+import type { QuotaOwner } from './table.js';
+import { isFailure, type LiveKeysResolver, noLease, runTxn, type TxnEvaluationContext } from './txn.js';
+import { DeleteSet } from './delete-set.js';
 
 /** A slot holds fewer commands than this, so slot * COMMANDS_PER_SLOT + index identifies a command uniquely. */
 const COMMANDS_PER_SLOT = 2 ** 16;
@@ -102,9 +102,9 @@ export class StateModel {
   readonly rights: RightsTable;
   readonly journals: JournalTable;
   readonly queues: QueueTable;
-  readonly judge: RightsJudge;
+  readonly judge: PermissionChecker;
   readonly once: ExactlyOnce;
-  private readonly dealer: Dealer;
+  private readonly dealer: JobDispatcher;
   appliedThrough: Slot;
   clusterMs: ClusterMs;
   compactRevision: Revision;
@@ -138,7 +138,7 @@ export class StateModel {
     this.leases = leases;
     this.rights = rights;
     this.journals = journals;
-    this.judge = new RightsJudge(rights, sessions, leases);
+    this.judge = new PermissionChecker(rights, sessions, leases);
     this.once = new ExactlyOnce(tables, {
       nowMs: () => this.clusterMs,
       run: (decoded, call) => this.run(decoded, call),
@@ -148,7 +148,7 @@ export class StateModel {
     });
     this.space = new KeySpace(store, head, leases, rights.accounts, options);
     this.queues = queues;
-    this.dealer = new Dealer(this.space, journals, queues);
+    this.dealer = new JobDispatcher(this.space, journals, queues);
     this.spans = new VersionSpans(options.spanRevisions, options.versions);
     for (const { hash } of tables.all) this.space.hash.subtract(hash);
     this.appliedThrough = head.appliedThrough;
@@ -178,7 +178,7 @@ export class StateModel {
     this.store.get(stateKey(this.generation, logical));
 
   /** @throws KvdError KVD_FUTURE_REVISION, KVD_COMPACTED: the range cannot be read as of this revision */
-  checkRevision(revision: Revision, range: TextRange): void {
+  checkRevision(revision: Revision, range: KeyStringRange): void {
     if (revision > this.revision) {
       const message = `revision ${revision} was asked for, but this replica is at ${this.revision}`;
       throw new KvdError('KVD_FUTURE_REVISION', message);
@@ -192,7 +192,7 @@ export class StateModel {
    * explains them.
    * @throws as checkRevision()
    */
-  *asOf<T>(revision: Revision, range: TextRange, read: Steps<T>): Steps<T> {
+  *asOf<T>(revision: Revision, range: KeyStringRange, read: Steps<T>): Steps<T> {
     this.checkRevision(revision, range);
     try {
       return yield* read;
@@ -202,9 +202,9 @@ export class StateModel {
   }
 
   /** Reads of this range below the returned revision are rejected, because their results could be incomplete. */
-  compactRevisionOf(range: TextRange): Revision {
+  compactRevisionOf(range: KeyStringRange): Revision {
     const { compactRevision, programsCompactRevision } = this;
-    return holdsPrograms(range) ? Math.max(compactRevision, programsCompactRevision) : compactRevision;
+    return overlapsSystemKeys(range) ? Math.max(compactRevision, programsCompactRevision) : compactRevision;
   }
 
   /** True if this revision's changes to system keys may have been compacted, even though its other changes were not. */
@@ -274,7 +274,7 @@ export class StateModel {
       if (this.revision >= lastRevision) return DONE;
       if (levelNeeded(batch, index) > level) return LEVEL_TOO_LOW;
       const token = batch.tokens[index] ?? NO_TOKEN;
-      const asker: Asker | null = this.rights.askerOf(token, wallMs);
+      const asker: Principal | null = this.rights.askerOf(token, wallMs);
       const refusal = this.judge.refusalOfCommand(command, asker, level);
       if (refusal !== null) return errorResult(refusal.code, refusal.message);
       const position = slot * COMMANDS_PER_SLOT + index;
@@ -338,7 +338,7 @@ export class StateModel {
     return level < ROLES_LEVEL ? { ...report, tokens } : { ...report, roles, tokens };
   }
 
-  private heldBy(name: string): Held {
+  private heldBy(name: string): HeldResourceCounts {
     const owner = this.rights.ownerNamed(name);
     return {
       sessions: this.sessions.countOf(owner),
@@ -383,7 +383,14 @@ export class StateModel {
   refusalOf(decoded: Decoded, ranges: PreparedRanges): CommandResult | null {
     const command = plainOf(decoded);
     if (command?.type !== 'delete-range' && command?.type !== 'txn') return null;
-    const call = { ranges, inSlot: { deleted: 0 }, taker: NOBODY, writer: null, position: 0, wallMs: 0 };
+    const call = {
+      ranges,
+      inSlot: { deleted: 0 },
+      taker: DRY_RUN_OWNER,
+      writer: null,
+      position: 0,
+      wallMs: 0,
+    };
     return tooLarge(
       command.type === 'txn'
         ? runTxn(this.space, command, this.txnCall(call))
@@ -391,7 +398,7 @@ export class StateModel {
     );
   }
 
-  private run(decoded: Decoded, call: Call): CommandResult {
+  private run(decoded: Decoded, call: CommandContext): CommandResult {
     switch (decoded.type) {
       case 'error':
         return decoded.result;
@@ -409,7 +416,7 @@ export class StateModel {
     }
   }
 
-  private runPlain(command: PlainCommand, call: Call): CommandResult {
+  private runPlain(command: PlainCommand, call: CommandContext): CommandResult {
     switch (command.type) {
       case 'open-session':
         return this.once.openSession(call, command.principal ?? '');
@@ -438,7 +445,7 @@ export class StateModel {
     }
   }
 
-  private mutate(command: Mutation, call: Call, session: Session | null): CommandResult {
+  private mutate(command: Mutation, call: CommandContext, session: Session | null): CommandResult {
     // Checked after the stored results, so that a retry always gets its original response.
     if (groupsOf(command).some((group) => group.some((range) => call.ranges.refused.has(range))))
       return errorResult('KVD_OVERLOADED', 'too many ranges are deleted or compared at once');
@@ -487,7 +494,7 @@ export class StateModel {
     }
   }
 
-  private guarded(guard: CommandOf<'guarded'>, call: Call, session: Session | null): CommandResult {
+  private guarded(guard: CommandOf<'guarded'>, call: CommandContext, session: Session | null): CommandResult {
     const { origin, historyFrom, authRevision, command } = guard;
     if (historyFrom > 0 && historyFrom <= this.compactRevision)
       return errorResult(
@@ -504,7 +511,7 @@ export class StateModel {
 
   private keepJournal(
     { journal, keepEntries, keepMs }: CommandOf<'keep-journal'>,
-    { taker }: Call,
+    { taker }: CommandContext,
   ): CommandResult {
     const prefix = journalPrefix(journal);
     if (!this.journals.has(prefix) && !this.journals.mayBegin(taker)) return TOO_MANY_JOURNALS;
@@ -512,18 +519,21 @@ export class StateModel {
     return DONE;
   }
 
-  private changeRights(command: RightsCommand, { position, wallMs, taker, asker }: Call): CommandResult {
+  private changeRights(
+    command: RightsCommand,
+    { position, wallMs, taker, asker }: CommandContext,
+  ): CommandResult {
     return this.rights.run(command, { position, wallMs, level: taker.level, by: asker });
   }
 
-  private revokeToken(command: CommandOf<'token-revoke'>, call: Call): CommandResult {
+  private revokeToken(command: CommandOf<'token-revoke'>, call: CommandContext): CommandResult {
     const owner = this.rights.ownerNamed(command.name);
     const result = this.changeRights(command, call);
     if (result.type !== 'error' && call.taker.level >= IDENTITY_LEVEL) this.sessions.endOf(owner);
     return result;
   }
 
-  private put(key: Uint8Array, value: Uint8Array, call: Call, note: RevisionNote): CommandResult {
+  private put(key: Uint8Array, value: Uint8Array, call: CommandContext, note: RevisionNote): CommandResult {
     const text = keyText(key);
     const before = this.space.lend(text);
     const after = this.space.recordOfPut(
@@ -535,11 +545,14 @@ export class StateModel {
     const changes = [{ key: text, before, after }];
     const refusal = this.overQuota(changes, call);
     if (refusal !== null) return refusal;
-    this.noteNumber(text, call);
+    this.recordSequenceNumber(text, call);
     return { type: 'put', revision: this.commit(changes, note) };
   }
 
-  private overQuota(changes: readonly (Change | Victims)[], { writer }: Call): CommandResult | null {
+  private overQuota(
+    changes: readonly (Change | DeleteSet)[],
+    { writer }: CommandContext,
+  ): CommandResult | null {
     if (writer === null || !this.rights.enabled) return null;
     return this.rights.accounts.refusalOf(writer, changes, this.slotLevel);
   }
@@ -549,7 +562,7 @@ export class StateModel {
    * revision.
    */
   private tooManySteps(
-    changes: readonly (Change | Victims)[],
+    changes: readonly (Change | DeleteSet)[],
     replaced?: ReplacedJobs,
   ): CommandResult | null {
     if (this.dealer.deletedSteps(changes.filter(isSingle), replaced) <= DELETED_STEPS_MAX) return null;
@@ -558,7 +571,7 @@ export class StateModel {
   }
 
   /** The key may belong to a journal entry or a job whose sequence number was chosen by the writer. */
-  private noteNumber(key: string, { taker }: Call): void {
+  private recordSequenceNumber(key: string, { taker }: CommandContext): void {
     const found = taker.level < JOURNALS_LEVEL ? null : numberIn(key, taker.level);
     if (found !== null) this.journals.note(found, taker, this.clusterMs);
   }
@@ -569,17 +582,17 @@ export class StateModel {
     return this.deleteAll(before === null ? [] : [{ key: text, before, after: null }], note);
   }
 
-  private deleteAll(changes: readonly (Change | Victims)[], note: RevisionNote): CommandResult {
+  private deleteAll(changes: readonly (Change | DeleteSet)[], note: RevisionNote): CommandResult {
     let deleted = 0;
-    for (const change of changes) deleted += change instanceof Victims ? change.length : 1;
+    for (const change of changes) deleted += change instanceof DeleteSet ? change.length : 1;
     const revision = deleted === 0 ? this.revision : this.commit(changes, note);
     return { type: 'deleted', revision, deleted };
   }
 
   private commit(
-    changes: readonly (Change | Victims)[],
+    changes: readonly (Change | DeleteSet)[],
     note: RevisionNote,
-    settlement: Settlement = {},
+    settlement: DispatchTriggers = {},
   ): Revision {
     if (!changes.every(isSingle)) return this.commitLarge(changes, note, settlement);
     const isOfQueue = changes.some(({ key }) => key.startsWith(QUEUES));
@@ -591,17 +604,19 @@ export class StateModel {
    * follow up.
    */
   private commitLarge(
-    changes: readonly (Change | Victims)[],
+    changes: readonly (Change | DeleteSet)[],
     note: RevisionNote,
-    settlement: Settlement,
+    settlement: DispatchTriggers,
   ): Revision {
-    const hidesJobs = changes.some((change) => change instanceof Victims && containsQueueKeys(change));
-    if (this.queues.isStrict && !hidesJobs) {
+    const bulkDeletesJobs = changes.some(
+      (change) => change instanceof DeleteSet && containsQueueKeys(change),
+    );
+    if (this.queues.isStrict && !bulkDeletesJobs) {
       const settled = this.withJobs(changes.filter(isSingle), note, settlement);
       return this.space.commitLarge(inOriginalOrder(changes, settled), note);
     }
     for (const change of changes)
-      if (change instanceof Victims) this.queues.noteVictims(change);
+      if (change instanceof DeleteSet) this.queues.noteVictims(change);
       else this.queues.note(change.key, change.after);
     return this.space.commitLarge(changes, note);
   }
@@ -610,7 +625,7 @@ export class StateModel {
   private withJobs(
     changes: readonly Change[],
     { wallMs }: RevisionNote,
-    settlement: Settlement,
+    settlement: DispatchTriggers,
   ): readonly Change[] {
     if (this.slotLevel >= JOBS_LEVEL)
       return this.dealer.settle(changes, { clusterMs: this.clusterMs, wallMs }, settlement);
@@ -618,15 +633,15 @@ export class StateModel {
     return changes;
   }
 
-  private tendQueues(command: CommandOf<'tend-queues'>, call: Call): CommandResult {
+  private tendQueues(command: CommandOf<'tend-queues'>, call: CommandContext): CommandResult {
     const { space, queues, rights, clusterMs } = this;
     const { wallMs } = call;
-    const note = { ...NO_NOTE, wallMs, clusterMs: this.notedMs, reason: 'time has come for jobs' };
-    const commit = (changes: readonly Change[], settlement: Settlement): void => {
+    const note = { ...NO_NOTE, wallMs, clusterMs: this.historyClusterMs, reason: 'time has come for jobs' };
+    const commit = (changes: readonly Change[], settlement: DispatchTriggers): void => {
       const settled = this.withJobs(changes, note, settlement);
       if (settled.length > 0) space.commit(settled, note);
     };
-    return tendQueues(command, {
+    return applyQueueTimers(command, {
       space,
       queues,
       rights,
@@ -645,10 +660,10 @@ export class StateModel {
       writer,
       position,
       wallMs,
-    }: Pick<Call, 'ranges' | 'inSlot' | 'taker' | 'writer' | 'position' | 'wallMs'>,
+    }: Pick<CommandContext, 'ranges' | 'inSlot' | 'taker' | 'writer' | 'position' | 'wallMs'>,
     bytesMax = TXN_RESULT_BYTES_MAX,
-  ): TxnCall {
-    const numbers = new NewNumbers(this.journals, taker);
+  ): TxnEvaluationContext {
+    const numbers = new SequenceAllocator(this.journals, taker);
     return {
       liveIn: this.live(ranges, inSlot),
       numbers,
@@ -661,14 +676,14 @@ export class StateModel {
     };
   }
 
-  private txn(command: TxnCommand, call: Call, session: Session | null): CommandResult {
-    const isKept = mayChange(command) || call.idempotencyKey.length > 0;
-    const txnCall = this.txnCall(call, isKept ? TXN_KEPT_RESULT_BYTES_MAX : TXN_RESULT_BYTES_MAX);
+  private txn(command: TxnCommand, call: CommandContext, session: Session | null): CommandResult {
+    const isResultStored = mayChange(command) || call.idempotencyKey.length > 0;
+    const txnCall = this.txnCall(call, isResultStored ? TXN_KEPT_RESULT_BYTES_MAX : TXN_RESULT_BYTES_MAX);
     const done = runTxn(this.space, command, txnCall);
     if (isFailure(done)) return done;
     const { succeeded, changes, results, replaced } = done;
     const result = { type: 'txn', revision: this.revision, succeeded, results } as const;
-    if (isKept && !this.once.hasRoomForLarge(call, session) && largeBytesOf(result) > 0)
+    if (isResultStored && !this.once.hasRoomForLarge(call, session) && largeBytesOf(result) > 0)
       return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
     if (changes.length === 0) return result;
     const isExempt =
@@ -678,7 +693,8 @@ export class StateModel {
     if (refusal !== null) return refusal;
     txnCall.numbers.commit(this.clusterMs);
     for (const change of changes)
-      if (!(change instanceof Victims) && change.after !== null) this.noteNumber(change.key, call);
+      if (!(change instanceof DeleteSet) && change.after !== null)
+        this.recordSequenceNumber(change.key, call);
     return {
       ...result,
       revision: this.commit(changes, this.note(command.origin, call, session), { replaced }),
@@ -686,7 +702,7 @@ export class StateModel {
   }
 
   /** Returns a function that resolves the ranges of one command, in order, to their live keys. */
-  private live(ranges: PreparedRanges, inSlot: SlotTally): LiveIn {
+  private live(ranges: PreparedRanges, inSlot: SlotTally): LiveKeysResolver {
     const tally = new CommandTally(inSlot);
     return (range) => {
       const loaded = ranges.disk.get(range);
@@ -699,7 +715,10 @@ export class StateModel {
     };
   }
 
-  private grantLease({ id, ttlMs, leftMs = ttlMs }: CommandOf<'lease-grant'>, call: Call): CommandResult {
+  private grantLease(
+    { id, ttlMs, leftMs = ttlMs }: CommandOf<'lease-grant'>,
+    call: CommandContext,
+  ): CommandResult {
     const { leases } = this;
     if (!leases.mayGrant(call.taker)) return errorResult('KVD_OVERLOADED', 'too many leases are held');
     const name = id === undefined ? { id: leases.freeFrom(call.position) } : leaseName(id);
@@ -716,15 +735,15 @@ export class StateModel {
   }
 
   /** Expires the lease, unless it was renewed after the leader proposed its expiry. */
-  private expireLease(id: LeaseId, call: Call): void {
+  private expireLease(id: LeaseId, call: CommandContext): void {
     const lease = this.leases.get(id);
     if (lease === undefined || lease.expiresMs > this.clusterMs) return;
     const { wallMs } = call;
-    const note = { ...NO_NOTE, wallMs, clusterMs: this.notedMs, reason: `lease ${id} expired` };
+    const note = { ...NO_NOTE, wallMs, clusterMs: this.historyClusterMs, reason: `lease ${id} expired` };
     this.endLease(id, call, note);
   }
 
-  private endLease(id: LeaseId, { ranges }: Call, note: RevisionNote): CommandResult {
+  private endLease(id: LeaseId, { ranges }: CommandContext, note: RevisionNote): CommandResult {
     const lease = this.leases.get(id);
     if (lease === undefined) return noLease(id);
     const changes = this.space.endOf(lease, ranges.leases.get(id));
@@ -745,7 +764,7 @@ export class StateModel {
     return DONE;
   }
 
-  private note(origin: Origin, call: Call, session: Session | null): RevisionNote {
+  private note(origin: Origin, call: CommandContext, session: Session | null): RevisionNote {
     return {
       wallMs: call.wallMs,
       session: origin.session,
@@ -753,25 +772,25 @@ export class StateModel {
       idempotencyKey: call.idempotencyKey,
       principal: call.principal === '' && session !== null ? nameOfOwner(session.principal) : call.principal,
       reason: call.reason,
-      clusterMs: this.notedMs,
+      clusterMs: this.historyClusterMs,
     };
   }
 
   /** The cluster time to record in the history. 0 if members running earlier releases could not read it. */
-  private get notedMs(): ClusterMs {
+  private get historyClusterMs(): ClusterMs {
     return this.slotLevel >= TIMES_LEVEL ? this.clusterMs : 0;
   }
 }
 
 /** The quota owner for a dry run of a command, before it is actually applied. */
-const NOBODY: Taker = { owner: '', isReplica: true, level: LEVEL };
+const DRY_RUN_OWNER: QuotaOwner = { owner: '', isReplica: true, level: LEVEL };
 
-function tooLarge(done: ReturnType<LiveIn> | ReturnType<typeof runTxn>): CommandResult | null {
+function tooLarge(done: ReturnType<LiveKeysResolver> | ReturnType<typeof runTxn>): CommandResult | null {
   return isFailure(done) && done.code === 'KVD_TOO_LARGE' ? done : null;
 }
 
-function isSingle(change: Change | Victims): change is Change {
-  return !(change instanceof Victims);
+function isSingle(change: Change | DeleteSet): change is Change {
+  return !(change instanceof DeleteSet);
 }
 
 /**
@@ -779,12 +798,12 @@ function isSingle(change: Change | Victims): change is Change {
  * come last.
  */
 function inOriginalOrder(
-  changes: readonly (Change | Victims)[],
+  changes: readonly (Change | DeleteSet)[],
   settled: readonly Change[],
-): readonly (Change | Victims)[] {
+): readonly (Change | DeleteSet)[] {
   const left = new Map(settled.map((change) => [change.key, change]));
-  const ordered = changes.flatMap((change): Change | Victims | [] => {
-    if (change instanceof Victims) return change;
+  const ordered = changes.flatMap((change): Change | DeleteSet | [] => {
+    if (change instanceof DeleteSet) return change;
     const own = left.get(change.key);
     left.delete(change.key);
     return own ?? [];

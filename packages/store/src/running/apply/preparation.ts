@@ -3,11 +3,11 @@
  * deleted or compared, and the keys of leases that are revoked or expire.
  */
 import type { Value } from '@kvd/paxos';
-import { type CommandResult, splitAsked } from '@kvd/protocol';
+import { type CommandResult, splitToken } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
 import { SerialQueue } from '../../database/serial-queue.js';
-import { run, runInTurn, type Steps } from '../../steps.js';
-import { type TextRange, textRangeOf } from '../state/key-range.js';
+import { run, runInSerialQueue, type Steps } from '../../steps.js';
+import { type KeyStringRange, keyStringRangeOf } from '../state/key-range.js';
 import { overlayIn, sizeOfOverlay } from '../state/overlay.js';
 import type { Layer } from '../state/write-back.js';
 import { asApplyError } from './apply-errors.js';
@@ -44,8 +44,8 @@ interface Prepared {
   ranges: PreparedRanges;
 }
 
-export class Preparation {
-  readonly foresight = new Foresight();
+export class SlotPreparer {
+  readonly foresight = new RangePrefetcher();
   /** The data prefetched for the next slot to be applied. */
   private prepared: Prepared | null = null;
 
@@ -68,8 +68,8 @@ export class Preparation {
     const level = model.levelAt(model.appliedThrough + 1);
     // A command above the slot's cluster version is a no-op. Members on that version cannot even tell that it has
     // ranges, so its ranges are left out.
-    const understood = batch.commands.filter((_, index) => levelNeeded(batch, index) <= level);
-    const groups = understood.map(plainOf).flatMap(groupsOf);
+    const supported = batch.commands.filter((_, index) => levelNeeded(batch, index) <= level);
+    const groups = supported.map(plainOf).flatMap(groupsOf);
     const all = groups.flat();
     const ending = largeLeasesOf(batch, model.leases, model.space.togetherKeys);
     if (all.length === 0 && ending.length === 0) return true;
@@ -77,16 +77,16 @@ export class Preparation {
     const ranges = all.slice(0, rangesMax);
     const refused = new Set(all.slice(rangesMax));
     const changes = changesMax(batch, ranges, model.leases);
-    const foreseen = this.foresight.take(ranges, changes);
-    prepared.ranges = { ...NO_RANGES, disk: foreseen, refused };
+    const prefetched = this.foresight.take(ranges, changes);
+    prepared.ranges = { ...NO_RANGES, disk: prefetched, refused };
     const missing = groups
-      .map((group) => group.filter((range) => !foreseen.has(range) && !refused.has(range)))
+      .map((group) => group.filter((range) => !prefetched.has(range) && !refused.has(range)))
       .filter(({ length }) => length > 0);
     if (missing.length === 0 && ending.length === 0) return true;
     function* load(): Steps {
       try {
         const layers = model.space.writeBack.layers();
-        const disk = new Map([...foreseen, ...(yield* loadRanges(model, layers, missing, changes))]);
+        const disk = new Map([...prefetched, ...(yield* loadRanges(model, layers, missing, changes))]);
         prepared.ranges = { disk, refused, leases: yield* loadLeased(model, layers, ending) };
       } catch (error) {
         throw preparationError(error, model, value);
@@ -109,7 +109,7 @@ export class Preparation {
    */
   foresee(model: StateModel, command: Uint8Array, done: (refusal: CommandResult | null) => void): void {
     const decoded = decode(command);
-    const owner = model.rights.ownerOf(splitAsked(command).token);
+    const owner = model.rights.ownerOf(splitToken(command).token);
     if (model.once.isAnswered(decoded, owner)) return model.store.defer(() => done(null));
     this.foresight.read(model, groupsOf(plainOf(decoded)), (error, disk) => {
       try {
@@ -144,24 +144,24 @@ function batchIn(value: Value): DecodedBatch {
 // If anything is missing, because another leader proposed the command or much has changed, it is read before apply.
 
 /** The limit on keys cached for all in-flight commands together. A single range may exceed it. */
-const KEYS_KEPT_MAX = 800_000;
+const CACHED_KEYS_MAX = 800_000;
 /** Prefetched data is dropped after this many flushes, because its command is no longer expected. */
 const FLUSHES_MAX = 64;
 /** Extra keys to read beyond what a command may delete, because earlier commands may remove some. */
 const MARGIN = 150_000;
 
-interface Foreseen extends LoadedRange {
-  readonly range: TextRange;
+interface PrefetchedRange extends LoadedRange {
+  readonly range: KeyStringRange;
   /** True if the disk has more keys in the range. */
   readonly isCut: boolean;
   readonly layers: Layer[];
 }
 
-type Loaded = ReadonlyMap<RangeRead, LoadedRange>;
+type LoadedRanges = ReadonlyMap<RangeRead, LoadedRange>;
 
-class Foresight {
+class RangePrefetcher {
   private readonly queue = new SerialQueue();
-  private kept: Foreseen[] = [];
+  private kept: PrefetchedRange[] = [];
   /** The layers that are newer than the read in progress, or null if no read is in progress. */
   private layers: Layer[] | null = null;
   private epoch = 0;
@@ -170,11 +170,11 @@ class Foresight {
    * Reads the ranges of a command. The result is null if the state was replaced. Reads run one at a time, because the
    * leader has other clients to serve.
    */
-  read(model: StateModel, groups: readonly RangeGroup[], done: Done<Loaded | null>): void {
-    runInTurn(this.queue, model.store, this.load(model, groups, this.epoch), done);
+  read(model: StateModel, groups: readonly RangeGroup[], done: Done<LoadedRanges | null>): void {
+    runInSerialQueue(this.queue, model.store, this.load(model, groups, this.epoch), done);
   }
 
-  private *load(model: StateModel, groups: readonly RangeGroup[], epoch: number): Steps<Loaded | null> {
+  private *load(model: StateModel, groups: readonly RangeGroup[], epoch: number): Steps<LoadedRanges | null> {
     const loaded = new Map<RangeRead, LoadedRange>();
     const isAlone = groups.length === 1 && groups[0]?.length === 1;
     for (const group of groups) {
@@ -194,7 +194,7 @@ class Foresight {
         }
         loaded.set(read, found);
         if (epoch === this.epoch && (margin > 1 || !found.isCut))
-          this.keep({ ...found, range: textRangeOf(read), layers });
+          this.keep({ ...found, range: keyStringRangeOf(read), layers });
       }
     }
     return epoch === this.epoch ? loaded : null;
@@ -204,24 +204,24 @@ class Foresight {
    * Returns the prefetched data for the ranges of a batch. Other commands in the batch may remove up to `changes` keys.
    * A read that stopped early is sufficient if the range would exceed its key limit regardless.
    */
-  take(ranges: readonly RangeRead[], changes: number): Loaded {
-    const taken = new Map<RangeRead, Foreseen>();
+  take(ranges: readonly RangeRead[], changes: number): LoadedRanges {
+    const taken = new Map<RangeRead, PrefetchedRange>();
     if (this.kept.length === 0) return taken;
-    const byRange = new Map<string, Foreseen[]>();
-    for (const foreseen of this.kept) {
-      const name = nameOf(foreseen.range);
+    const byRange = new Map<string, PrefetchedRange[]>();
+    for (const prefetched of this.kept) {
+      const name = cacheKeyOf(prefetched.range);
       const others = byRange.get(name);
-      if (others === undefined) byRange.set(name, [foreseen]);
-      else others.push(foreseen);
+      if (others === undefined) byRange.set(name, [prefetched]);
+      else others.push(prefetched);
     }
     for (const command of ranges) {
       const found = byRange
-        .get(nameOf(textRangeOf(command)))
-        ?.findLast((foreseen) => isEnough(foreseen, keysMaxOf(command) + changes));
+        .get(cacheKeyOf(keyStringRangeOf(command)))
+        ?.findLast((prefetched) => isEnough(prefetched, keysMaxOf(command) + changes));
       if (found !== undefined) taken.set(command, found);
     }
     const used = new Set(taken.values());
-    this.kept = this.kept.filter((foreseen) => !used.has(foreseen));
+    this.kept = this.kept.filter((prefetched) => !used.has(prefetched));
     return taken;
   }
 
@@ -239,17 +239,17 @@ class Foresight {
     this.layers = null;
   }
 
-  private keep(foreseen: Foreseen): void {
-    this.kept.push(foreseen);
+  private keep(prefetched: PrefetchedRange): void {
+    this.kept.push(prefetched);
     let keys = this.kept.reduce((sum, { victims }) => sum + victims.length, 0);
-    while (this.kept.length > 1 && keys > KEYS_KEPT_MAX) keys -= this.kept.shift()?.victims.length ?? 0;
+    while (this.kept.length > 1 && keys > CACHED_KEYS_MAX) keys -= this.kept.shift()?.victims.length ?? 0;
   }
 }
 
-function nameOf({ from, to }: TextRange): string {
+function cacheKeyOf({ from, to }: KeyStringRange): string {
   return `${from.length} ${from}${to}`;
 }
 
-function isEnough({ range, victims, isCut, layers }: Foreseen, keys: number): boolean {
+function isEnough({ range, victims, isCut, layers }: PrefetchedRange, keys: number): boolean {
   return !isCut || victims.length - sizeOfOverlay(overlayIn(range, layers), range) > keys;
 }

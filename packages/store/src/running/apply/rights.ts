@@ -4,8 +4,8 @@
  * changed. The rules are in RIGHTS.md.
  */
 import {
-  type Asker,
-  askerOf,
+  type Principal,
+  principalOf,
   type AuthReport,
   bin,
   bool,
@@ -20,10 +20,10 @@ import {
   isBuiltIn,
   LOGIN_KEY_BYTES,
   LOGIN_KEYS_MAX,
-  moreRights,
-  type MoreRights,
+  extendedRights,
+  type ExtendedRights,
   nameOfOwner,
-  NO_MORE,
+  NO_EXTENDED_RIGHTS,
   NO_QUOTA,
   NO_TOKEN,
   optional,
@@ -51,10 +51,10 @@ import {
   updatedQuota,
 } from '@kvd/protocol';
 import { recordHash } from '../../bytes/content-hash.js';
-import { grownRecord } from '../../bytes/grown-record.js';
+import { extendedRecord } from '../../bytes/extended-record.js';
 import { decodeRecord, unseal } from '../../bytes/sealed.js';
 import { KIND_RIGHTS } from '../state/state-records.js';
-import { Accounts } from './accounts.js';
+import { QuotaAccounts } from './quota-accounts.js';
 import { DONE, errorResult } from './batches.js';
 import { ROLE, RoleTable } from './roles.js';
 import { logicalKey, sortMap, Table } from './table.js';
@@ -70,7 +70,7 @@ interface StoredToken extends Token {
    * that time.
    */
   readonly certificatesFromMs: number;
-  readonly more: MoreRights;
+  readonly more: ExtendedRights;
   readonly password: Password | null;
   readonly quota: Quota;
 }
@@ -81,20 +81,20 @@ type CommandOf<Type> = Extract<RightsCommand, { readonly type: Type }>;
  * A token with its effective permissions. These are computed lazily, because a change to a role may affect thousands of
  * tokens.
  */
-class Kept {
-  private known: Asker | null = null;
+class TokenEntry {
+  private known: Principal | null = null;
 
   constructor(
     readonly token: StoredToken,
     private readonly roles: RoleTable,
   ) {}
 
-  get asker(): Asker {
+  get asker(): Principal {
     if (this.known === null) {
       const { roles, ranges } = this.token.more;
       const rights = { ...this.token.rights, admin: isAdmin(this.token) };
       const all = [...ranges, ...this.roles.rangesOf(roles)];
-      this.known = askerOf({ ...this.token, rights, roles, ranges: all });
+      this.known = principalOf({ ...this.token, rights, roles, ranges: all });
     }
     return this.known;
   }
@@ -142,17 +142,17 @@ interface Revocation {
 
 const REVOCATION = record<Revocation>('revoked name', { position: uint('position'), wallMs: uint('time') });
 
-const TOKEN = grownRecord<Token, Omit<StoredToken, keyof Token | 'quota'>, Pick<StoredToken, 'quota'>>(
+const TOKEN = extendedRecord<Token, Omit<StoredToken, keyof Token | 'quota'>, Pick<StoredToken, 'quota'>>(
   'token',
   tokenFields,
   {
     identity: uint('identity'),
     endsAtMs: uint('end on the cluster clock'),
     certificatesFromMs: uint('first certificate'),
-    more: moreRights,
+    more: extendedRights,
     password: optional(password),
   },
-  () => FROM_BEFORE,
+  () => LEGACY_TOKEN_DEFAULTS,
   ({ identity, endsAtMs, certificatesFromMs, more, password: kept }) =>
     identity + endsAtMs + certificatesFromMs + more.ranges.length + more.roles.length === 0 && kept === null,
   {
@@ -161,11 +161,11 @@ const TOKEN = grownRecord<Token, Omit<StoredToken, keyof Token | 'quota'>, Pick<
     isOlder: ({ quota }) => quota.maxKeys + quota.maxBytes + quota.rateBytes === 0,
   },
 );
-const FROM_BEFORE = {
+const LEGACY_TOKEN_DEFAULTS = {
   identity: 0,
   endsAtMs: 0,
   certificatesFromMs: 0,
-  more: NO_MORE,
+  more: NO_EXTENDED_RIGHTS,
   password: null,
   quota: NO_QUOTA,
 } as const;
@@ -173,7 +173,7 @@ const NO_KEYS = new Uint8Array(0);
 const ON = encodeAs(SETTINGS, { enabled: true });
 
 const ADMIN: TokenRights = { admin: true, grants: [], endsMs: 0, rate: 0 };
-const REPLICA: Asker = askerOf({ name: '', rights: ADMIN });
+const REPLICA_PRINCIPAL: Principal = principalOf({ name: '', rights: ADMIN });
 
 export class RightsTable extends Table {
   /** Incremented whenever the table changes, so that open watches are authorized again. */
@@ -186,9 +186,9 @@ export class RightsTable extends Table {
   private on = false;
   /** Set by the state machine whenever cluster time advances. */
   clusterMs: ClusterMs = 0;
-  readonly accounts = new Accounts((name, body) => this.store(ACCOUNT_PREFIX + name, body));
-  private readonly byName = new Map<string, Kept>();
-  private readonly byId = new Map<TokenId, Kept>();
+  readonly accounts = new QuotaAccounts((name, body) => this.store(ACCOUNT_PREFIX + name, body));
+  private readonly byName = new Map<string, TokenEntry>();
+  private readonly byId = new Map<TokenId, TokenEntry>();
   /** In order of revocation. */
   private readonly revoked = new Map<string, Revocation>();
   private readonly roles = new RoleTable();
@@ -196,7 +196,7 @@ export class RightsTable extends Table {
   /** The bodies of all records, by name. */
   private readonly bodies = new Map<string, Uint8Array>();
   /** The changes that takeNews() returns next. */
-  private readonly news: RightsChange[] = [];
+  private readonly pendingChanges: RightsChange[] = [];
 
   get enabled(): boolean {
     return this.on;
@@ -213,9 +213,9 @@ export class RightsTable extends Table {
   }
 
   /** Returns the principal for this token id at this time, or null if the token does not exist or has expired. */
-  askerOf(id: TokenId, wallMs: number): Asker | null {
+  askerOf(id: TokenId, wallMs: number): Principal | null {
     if (id === NO_TOKEN) return null;
-    if (id === OWN_TOKEN) return REPLICA;
+    if (id === OWN_TOKEN) return REPLICA_PRINCIPAL;
     const kept = this.find(id);
     return kept === undefined || this.hasEnded(kept.token, wallMs) ? null : kept.asker;
   }
@@ -228,8 +228,8 @@ export class RightsTable extends Table {
     return next;
   }
 
-  private find(shown: TokenId): Kept | undefined {
-    const id = sentIdOf(shown, IDENTITY_LEVEL);
+  private find(presentedId: TokenId): TokenEntry | undefined {
+    const id = sentIdOf(presentedId, IDENTITY_LEVEL);
     const kept = this.byId.get(id);
     // A member that is on a lower cluster version, or is lagging, does not send the certificate's date.
     if (kept?.token.id === id || kept?.token.password?.login === id) return kept;
@@ -254,7 +254,7 @@ export class RightsTable extends Table {
   }
 
   /** Returns the principal whose quota the keys of an account count against, or null if there is none. */
-  askerOfAccount(number: number): Asker | null {
+  askerOfAccount(number: number): Principal | null {
     const owner = this.accounts.ownerOf(number);
     return owner === '' ? null : (this.byName.get(nameOfOwner(owner))?.asker ?? null);
   }
@@ -282,8 +282,8 @@ export class RightsTable extends Table {
   report(id: TokenId, wallMs: number, list: boolean): AuthReport {
     const { name = '', admin = false } = this.askerOf(id, wallMs) ?? {};
     const own = this.byName.get(name);
-    const told = list ? [...this.byName.values()] : own === undefined ? [] : [own];
-    const tokens = told.map(({ asker, token: { password: kept, ...token } }) => ({
+    const reported = list ? [...this.byName.values()] : own === undefined ? [] : [own];
+    const tokens = reported.map(({ asker, token: { password: kept, ...token } }) => ({
       ...token,
       used: this.accounts.usedBy(asker),
       hasPassword: kept !== null,
@@ -310,14 +310,14 @@ export class RightsTable extends Table {
       this.write(CHANGES_KEY, encodeAs(CHANGES, this.changes));
     }
     if (result.type !== 'error')
-      this.news.push({
+      this.pendingChanges.push({
         what: command.type,
         name: 'name' in command ? command.name : '',
         role: 'role' in command ? command.role : '',
         ...('given' in command && { given: command.given }),
         ...('grant' in command && { rights: rangeText(command.grant) }),
         ...(('rights' in command || 'limits' in command) && {
-          rights: rightsText(this.byName.get(command.name) as Kept),
+          rights: rightsText(this.byName.get(command.name) as TokenEntry),
         }),
         by: call.by,
       });
@@ -343,7 +343,7 @@ export class RightsTable extends Table {
 
   /** Returns the changes since the last call, for the `rights-changed` event. */
   takeNews(): readonly RightsChange[] {
-    return this.news.splice(0);
+    return this.pendingChanges.splice(0);
   }
 
   /** Loads one record. @throws StoreError damaged */
@@ -389,7 +389,7 @@ export class RightsTable extends Table {
       case 'token-create':
         return this.create({
           ...this.newToken(command.name, command.token, command.rights, call),
-          more: ownMore(command.more),
+          more: copyMoreRights(command.more),
           password: command.password ?? null,
           quota: updatedQuota(NO_QUOTA, command.quota),
         });
@@ -404,7 +404,7 @@ export class RightsTable extends Table {
       case 'token-password':
         return this.edit(command.name, () => ({ password: command.password }));
       case 'token-role':
-        return this.giveRole(command);
+        return this.assignRole(command);
       case 'token-revoke':
         return this.revoke(command.name, call);
       case 'auth-enable': {
@@ -418,7 +418,7 @@ export class RightsTable extends Table {
         return this.enable({ ...made, identity, certificatesFromMs, more, password: kept });
       }
       case 'auth-resume':
-        if (this.bestAdminBut('') === 'none')
+        if (this.bestAdminExcept('') === 'none')
           return errorResult('KVD_CONDITION_FALSE', 'there is no token of an admin that does not end');
         this.turn(true);
         return DONE;
@@ -456,7 +456,7 @@ export class RightsTable extends Table {
     return result;
   }
 
-  private giveRole({ name, role, given }: CommandOf<'token-role'>): CommandResult {
+  private assignRole({ name, role, given }: CommandOf<'token-role'>): CommandResult {
     if (given && !isBuiltIn(role) && !this.roles.has(role)) return noRole(role);
     const has = this.byName.get(name)?.token.more.roles.includes(role) ?? false;
     if (!given && !has && this.byName.has(name))
@@ -471,12 +471,12 @@ export class RightsTable extends Table {
     const kept = this.byName.get(name);
     if (kept === undefined) return unknown(name);
     const token = { ...kept.token, ...change(kept.token) };
-    return this.whyNeeded(kept, token, ROLES_LEVEL) ?? this.put(token);
+    return this.lastAdminRefusal(kept, token, ROLES_LEVEL) ?? this.put(token);
   }
 
   private newToken(name: string, id: TokenId, rights: TokenRights, call: RightsCall): StoredToken {
     const { position, wallMs, level } = call;
-    const token = { ...FROM_BEFORE, name, id, rights, createdMs: wallMs };
+    const token = { ...LEGACY_TOKEN_DEFAULTS, name, id, rights, createdMs: wallMs };
     if (level < IDENTITY_LEVEL) return token;
     return {
       ...token,
@@ -504,17 +504,17 @@ export class RightsTable extends Table {
     return kept === undefined ? unknown(name) : this.put({ ...kept.token, id, createdMs: wallMs });
   }
 
-  private missingRole({ roles }: MoreRights): string | undefined {
+  private missingRole({ roles }: ExtendedRights): string | undefined {
     return roles.find((role) => !isBuiltIn(role) && !this.roles.has(role));
   }
 
   /** Replaces the token's permissions. It keeps its secret and everything it owns. */
   private update({ name, rights, more, quota }: CommandOf<'token-update'>, wallMs: number): CommandResult {
-    const missing = this.missingRole(more ?? NO_MORE);
+    const missing = this.missingRole(more ?? NO_EXTENDED_RIGHTS);
     if (missing !== undefined) return noRole(missing);
     return this.edit(name, (before) => ({
       ...this.limited(before, rights, quota, wallMs),
-      more: ownMore(more),
+      more: copyMoreRights(more),
     }));
   }
 
@@ -539,7 +539,7 @@ export class RightsTable extends Table {
   private revoke(name: string, { position, wallMs, level }: RightsCall): CommandResult {
     const kept = this.byName.get(name);
     if (kept === undefined) return unknown(name);
-    const refusal = this.whyNeeded(kept, null, level);
+    const refusal = this.lastAdminRefusal(kept, null, level);
     if (refusal !== null) return refusal;
     this.remove(kept);
     this.accounts.close(kept.asker.owner);
@@ -552,9 +552,13 @@ export class RightsTable extends Table {
    * no substitute for one with a secret or a password, because the certificate may not be in anyone's possession.
    * Members on a lower cluster version do not make that distinction.
    */
-  private whyNeeded({ token }: Kept, after: StoredToken | null, level: number): CommandResult | null {
+  private lastAdminRefusal(
+    { token }: TokenEntry,
+    after: StoredToken | null,
+    level: number,
+  ): CommandResult | null {
     if (!this.on) return null;
-    const left = better(this.bestAdminBut(token.name), after === null ? 'none' : adminKindOf(after));
+    const left = better(this.bestAdminExcept(token.name), after === null ? 'none' : adminKindOf(after));
     const isReplaced = level < ROLES_LEVEL ? left !== 'none' : better(left, adminKindOf(token)) === left;
     if (isReplaced || adminKindOf(token) === 'none') return null;
     return errorResult(
@@ -616,12 +620,12 @@ export class RightsTable extends Table {
   }
 
   private keep(token: StoredToken): void {
-    const kept = new Kept(token, this.roles);
+    const kept = new TokenEntry(token, this.roles);
     this.byName.set(token.name, kept);
     for (const id of idsOf(token)) this.byId.set(id, kept);
   }
 
-  private remove({ token }: Kept): void {
+  private remove({ token }: TokenEntry): void {
     this.byName.delete(token.name);
     for (const id of idsOf(token)) this.byId.delete(id);
     this.write(token.name, null);
@@ -635,7 +639,7 @@ export class RightsTable extends Table {
     if (on) this.setKeys(NO_KEYS);
   }
 
-  private bestAdminBut(name: string): AdminKind {
+  private bestAdminExcept(name: string): AdminKind {
     const others = [...this.byName.values()].filter(({ token }) => token.name !== name);
     return others.map(({ token }) => adminKindOf(token)).reduce(better, 'none');
   }
@@ -654,7 +658,7 @@ function idsOf({ name, id, password: kept }: StoredToken): readonly TokenId[] {
  * Copies the permissions so that the state can retain them. Those in a command are views into the buffer of a whole
  * batch.
  */
-function ownMore({ ranges, roles }: MoreRights = NO_MORE): MoreRights {
+function copyMoreRights({ ranges, roles }: ExtendedRights = NO_EXTENDED_RIGHTS): ExtendedRights {
   return {
     ranges: ranges.map(({ access, from, to }) => ({
       access,
@@ -669,7 +673,7 @@ const keyText = (key: Uint8Array): string => JSON.stringify(Buffer.from(key).toS
 const rangeText = ({ access, from, to }: RangeGrant): string =>
   `${access} ${keyText(from)} to ${keyText(to)}`;
 
-function rightsText({ token: { rights, more, quota } }: Kept): string {
+function rightsText({ token: { rights, more, quota } }: TokenEntry): string {
   return [
     ...(rights.admin ? ['admin'] : []),
     ...rights.grants.map(({ access, prefix }) => `${access} ${keyText(prefix)}`),

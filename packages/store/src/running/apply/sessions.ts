@@ -13,7 +13,7 @@ import {
   decodeResult,
   encodeAs,
   encodeResult,
-  Holdings,
+  UsageByOwner,
   MsgpackReader,
   MsgpackWriter,
   PRINCIPAL_BYTES_MAX,
@@ -32,7 +32,7 @@ import { decodeBody, decodeRecord, seal, unseal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
 import { blockOf, resultKey, resultsKey, sessionKey, sessionOf } from '../state/state-records.js';
-import { mayTake, sortMap, type Taker } from './table.js';
+import { isWithinSharedLimit, sortMap, type QuotaOwner } from './table.js';
 
 const RESULTS_PER_BLOCK = 256;
 /** The limit on stored results across all sessions. Further commands are rejected as overloaded. */
@@ -69,7 +69,12 @@ export interface Session {
 const RESULT_BYTES_MAX = 2048;
 /** This many results fit within RESULT_BYTES_MAX if each is a number of at most 64 bits. */
 const FEW_RESULTS = 32;
-const NUMBERS: ReadonlySet<TxnOperationResult['type']> = new Set(['put', 'added', 'deleted', 'appended']);
+const NUMERIC_RESULT_TYPES: ReadonlySet<TxnOperationResult['type']> = new Set([
+  'put',
+  'added',
+  'deleted',
+  'appended',
+]);
 /** The limit on the total size of large results across all sessions. */
 const LARGE_RESULTS_BYTES_MAX = 64 * 1024 * 1024;
 
@@ -89,11 +94,11 @@ export class SessionTable {
   private readonly dirty = new Set<Session>();
   private readonly removed = new Map<SessionId, Session>();
   /** Keys of large results that the next flush has to delete. */
-  private readonly largeGone: Buffer[] = [];
+  private readonly largeKeysToDelete: Buffer[] = [];
   private results = 0;
   private largeBytes = 0;
-  private readonly sessionsOf = new Holdings();
-  private readonly resultsOf = new Holdings();
+  private readonly sessionsOf = new UsageByOwner();
+  private readonly resultsOf = new UsageByOwner();
 
   get size(): number {
     return this.sessions.size;
@@ -104,8 +109,13 @@ export class SessionTable {
     return this.dirty.size + this.removed.size;
   }
 
-  mayOpen(taker: Taker): boolean {
-    return mayTake(taker, this.sessionsOf.of(taker.owner), this.sessions.size, SESSIONS_MAX);
+  mayOpen(quotaOwner: QuotaOwner): boolean {
+    return isWithinSharedLimit(
+      quotaOwner,
+      this.sessionsOf.of(quotaOwner.owner),
+      this.sessions.size,
+      SESSIONS_MAX,
+    );
   }
 
   /** How many sessions the owner has open. */
@@ -150,9 +160,9 @@ export class SessionTable {
   }
 
   /** True if there is capacity for one more result. */
-  hasRoom(session: Session, taker: Taker): boolean {
+  hasRoom(session: Session, quotaOwner: QuotaOwner): boolean {
     if (session.results.size >= SESSION_IN_FLIGHT_MAX) return false;
-    return mayTake(taker, this.resultsOf.of(session.principal), this.results, RESULTS_MAX);
+    return isWithinSharedLimit(quotaOwner, this.resultsOf.of(session.principal), this.results, RESULTS_MAX);
   }
 
   /**
@@ -195,8 +205,8 @@ export class SessionTable {
       ops.push({ key: sessionKey(session.id), value: null });
       for (const block of session.diskBlocks) ops.push({ key: resultsKey(session.id, block), value: null });
     }
-    for (const key of this.largeGone) ops.push({ key, value: null });
-    this.largeGone.length = 0;
+    for (const key of this.largeKeysToDelete) ops.push({ key, value: null });
+    this.largeKeysToDelete.length = 0;
     for (const session of this.dirty) sealSession(session, flush, ops);
     this.removed.clear();
     this.dirty.clear();
@@ -291,7 +301,7 @@ export class SessionTable {
     session.large.delete(sequence);
     session.largeBytes -= large.bytes;
     this.largeBytes -= large.bytes;
-    if (large.onDisk) this.largeGone.push(resultKey(session.id, sequence));
+    if (large.onDisk) this.largeKeysToDelete.push(resultKey(session.id, sequence));
   }
 
   private forget(session: Session, sequence: number): void {
@@ -332,7 +342,7 @@ export function largeBytesOf(result: CommandResult): number {
  * do.
  */
 function isSmall({ results }: Extract<CommandResult, { type: 'txn' }>): boolean {
-  return results.length <= FEW_RESULTS && results.every(({ type }) => NUMBERS.has(type));
+  return results.length <= FEW_RESULTS && results.every(({ type }) => NUMERIC_RESULT_TYPES.has(type));
 }
 
 function sealSession(session: Session, flush: number, ops: StoreOp[]): void {

@@ -3,7 +3,7 @@
  * write what changed.
  */
 
-import { hasRoomFor, IDENTITY_LEVEL } from '@kvd/protocol';
+import { hasCapacityFor, IDENTITY_LEVEL } from '@kvd/protocol';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
 import { Hash64, recordHash } from '../../bytes/content-hash.js';
 import { seal } from '../../bytes/sealed.js';
@@ -62,9 +62,9 @@ export function sortMap<Key, Value>(
 }
 
 // The client that requests one more unit of a resource with a shared limit, and the check whether there is capacity for
-// it (shares.ts in protocol).
+// it (capacity-reserve.ts in protocol).
 
-export interface Taker {
+export interface QuotaOwner {
   /** The owner of whatever the command creates (`Asker.owner`). Empty if there is no token. */
   readonly owner: string;
   /** True for a replica acting on its own behalf, which always counts as holding nothing. */
@@ -73,6 +73,11 @@ export interface Taker {
   readonly level: number;
 }
 
-export function mayTake({ isReplica, level }: Taker, own: number, all: number, max: number): boolean {
-  return level >= IDENTITY_LEVEL ? hasRoomFor(isReplica ? 0 : own, all, max) : all < max;
+export function isWithinSharedLimit(
+  { isReplica, level }: QuotaOwner,
+  own: number,
+  all: number,
+  max: number,
+): boolean {
+  return level >= IDENTITY_LEVEL ? hasCapacityFor(isReplica ? 0 : own, all, max) : all < max;
 }

@@ -4,7 +4,7 @@ import {
   type CompareNumber,
   type Comparison,
   jobOrder,
-  jobPlace,
+  jobPositionKey,
   JOBS_LEVEL,
   journalDigits,
   journalPrefix,
@@ -21,20 +21,20 @@ import {
 } from '@kvd/protocol';
 import { asBuffer, keyBytes, keyText } from '../../bytes/bytes.js';
 import { freeOrder } from '../queues/free-order.js';
-import type { ReplacedJobs } from '../queues/dealer.js';
+import type { ReplacedJobs } from '../queues/job-dispatcher.js';
 import { changesOfMove, jobFields } from '../queues/job-changes.js';
 import type { QueueIndex } from '../queues/queue-index.js';
 import { asText, prefixOf } from '../queues/queue-keys.js';
 import type { QueueTable } from '../queues/queue-table.js';
 import { type Change, entryOf, type KvRecord, leaseOf, valueOf } from '../state/kv-record.js';
 import { errorResult, type Failure, type RangeRead } from './batches.js';
-import type { NewNumbers } from './journals.js';
+import type { SequenceAllocator } from './journals.js';
 import type { KeySpace } from './key-space.js';
-import { areIn, Victims } from './victims.js';
+import { isDeletedIn, DeleteSet } from './delete-set.js';
 
-export interface TxnDone {
+export interface TxnEvaluation {
   readonly succeeded: boolean;
-  readonly changes: readonly (Change | Victims)[];
+  readonly changes: readonly (Change | DeleteSet)[];
   readonly results: readonly TxnOperationResult[];
   /** New jobs whose ids had other keys before the transaction. The dispatcher deletes those keys. */
   readonly replaced: ReplacedJobs;
@@ -47,17 +47,17 @@ const CHANGED_TWICE = errorResult('KVD_BAD_REQUEST', 'a transaction changes a ke
 const NONE_REPLACED: ReplacedJobs = new Map();
 
 /** Returns the live keys in a range, or the reason why they cannot be deleted or compared. */
-export type LiveIn = (range: RangeRead) => Victims | Failure;
+export type LiveKeysResolver = (range: RangeRead) => DeleteSet | Failure;
 
-export function isFailure(done: TxnDone | Victims | Failure): done is Failure {
+export function isFailure(done: TxnEvaluation | DeleteSet | Failure): done is Failure {
   return 'type' in done;
 }
 
 /** The context that a transaction needs besides the keys. */
-export interface TxnCall {
-  readonly liveIn: LiveIn;
+export interface TxnEvaluationContext {
+  readonly liveIn: LiveKeysResolver;
   /** Allocates sequence numbers for journal entries and jobs. */
-  readonly numbers: NewNumbers;
+  readonly numbers: SequenceAllocator;
   readonly queues: QueueTable;
   /** Returns the quota account for a key that the command writes. */
   readonly accountFor: (key: Uint8Array) => number;
@@ -71,7 +71,11 @@ export interface TxnCall {
   readonly wallMs: number;
 }
 
-export function runTxn(space: KeySpace, command: TxnCommand, call: TxnCall): TxnDone | Failure {
+export function runTxn(
+  space: KeySpace,
+  command: TxnCommand,
+  call: TxnEvaluationContext,
+): TxnEvaluation | Failure {
   const { liveIn } = call;
   let succeeded = command.compares.every((compare) => holds(space, compare));
   for (const compare of command.ranges ?? []) {
@@ -98,12 +102,12 @@ export function runTxn(space: KeySpace, command: TxnCommand, call: TxnCall): Txn
 
 class Branch {
   /** Indexed by key, in order. A bulk deletion is stored under its first key. */
-  readonly changes = new Map<string, Change | Victims>();
+  readonly changes = new Map<string, Change | DeleteSet>();
   readonly results: TxnOperationResult[] = [];
   replaced: Map<string, string> | null = null;
   /** The `job/ID` keys of the jobs that this branch has added, or has finished without retaining their id. */
   private jobs: Map<string, 'added' | 'finished'> | null = null;
-  private readonly deleted: Victims[] = [];
+  private readonly deleted: DeleteSet[] = [];
   private readonly attached = new Map<LeaseId, number>();
   private bytes = 0;
   private putBytes = 0;
@@ -112,7 +116,7 @@ class Branch {
 
   constructor(
     private readonly space: KeySpace,
-    private readonly call: TxnCall,
+    private readonly call: TxnEvaluationContext,
     /** The number of range deletions in the branch. */
     private readonly deletions: number,
   ) {}
@@ -156,8 +160,8 @@ class Branch {
         const live = this.call.liveIn(operation);
         if (isFailure(live)) return live;
         for (const change of this.space.changesOf(live, this.deletions)) {
-          if (change instanceof Victims) this.deleted.push(change);
-          this.changes.set(change instanceof Victims ? (change.keys[0] as string) : change.key, change);
+          if (change instanceof DeleteSet) this.deleted.push(change);
+          this.changes.set(change instanceof DeleteSet ? (change.keys[0] as string) : change.key, change);
         }
         this.results.push({ type: 'deleted', deleted: live.length });
         return null;
@@ -167,8 +171,8 @@ class Branch {
 
   private recordOf(key: string): KvRecord | null {
     const change = this.changes.get(key);
-    if (change !== undefined) return change instanceof Victims ? null : change.after;
-    return areIn(this.deleted, key) ? null : this.space.lookup(key);
+    if (change !== undefined) return change instanceof DeleteSet ? null : change.after;
+    return isDeletedIn(this.deleted, key) ? null : this.space.lookup(key);
   }
 
   private recordOfPut(key: Uint8Array, value: Uint8Array, before: KvRecord | null, lease: LeaseId): KvRecord {
@@ -213,8 +217,8 @@ class Branch {
     const name = id === '' ? this.freeId(jobs) : id;
     const job = keyText(Buffer.from(jobs + name));
     const { wallMs, level, queues } = this.call;
-    const known = level < JOBS_LEVEL ? undefined : queues.get(asText(queue));
-    const isOver = known?.isOver(asText(name), wallMs) === true;
+    const queueIndex = level < JOBS_LEVEL ? undefined : queues.get(asText(queue));
+    const isOver = queueIndex?.isOver(asText(name), wallMs) === true;
     const inBranch = this.jobs?.get(job);
     const added = inBranch === undefined ? isOver || this.recordOf(job) === null : inBranch === 'finished';
     this.results.push({ type: 'enqueued', id: name, added });
@@ -224,19 +228,19 @@ class Branch {
     const laterMs = delayMs === 0 ? 0 : Math.min(wallMs + delayMs, Number.MAX_SAFE_INTEGER);
     const startMs = terms?.startMs ?? 0;
     const dueMs = Math.max(laterMs, startMs > wallMs ? startMs : 0);
-    const placeOf = (each: number): string => jobPlace(jobOrder(each, terms?.priority), dueMs);
-    const number = this.nextNumber(prefix, placeOf);
+    const keySuffixOf = (each: number): string => jobPositionKey(jobOrder(each, terms?.priority), dueMs);
+    const number = this.nextNumber(prefix, keySuffixOf);
     if (typeof number !== 'number') return number;
     // The branch may have finished a job with the same id. Both steps together count as one change to its key.
     this.changes.delete(job);
     const failure =
-      this.write(jobs + name, record) ?? this.write(prefix + placeOf(number), Buffer.from(name));
+      this.write(jobs + name, record) ?? this.write(prefix + keySuffixOf(number), Buffer.from(name));
     if (failure !== null) return failure;
-    if (!queues.isStrict) return isOver ? this.clear(known as QueueIndex, asText(name)) : null;
+    if (!queues.isStrict) return isOver ? this.clear(queueIndex as QueueIndex, asText(name)) : null;
     this.noteJob(job, 'added');
-    if (known?.hasKeysOf(asText(name)) === true) {
+    if (queueIndex?.hasKeysOf(asText(name)) === true) {
       this.replaced ??= new Map();
-      this.replaced.set(job, asText(prefix + placeOf(number)));
+      this.replaced.set(job, asText(prefix + keySuffixOf(number)));
     }
     return null;
   }
@@ -264,15 +268,15 @@ class Branch {
     // The index still describes the job that had the id before this branch replaced it.
     const location = this.jobs?.get(job) === 'added' ? undefined : queue?.locationOf(id);
     const isHeld = location?.state === 'running' && (claim === 0 || claim === queue?.claimOf(id));
-    const mayBegin =
+    const mayRequeue =
       to === 'waiting' && claim === 0 && (location?.state === 'failed' || location?.state === 'delayed');
-    const moved = isHeld || mayBegin;
+    const moved = isHeld || mayRequeue;
     this.results.push({ type: 'job-moved', moved });
     if (!moved || queue === undefined || location === undefined) return null;
     const order = freeOrder(queue, location.order, numbers);
     if (typeof order !== 'string') return order;
     const prefix = prefixOf(queue.name);
-    const tries = areIn(this.deleted, `${prefix}tries/${id}`) ? 0 : (queue.extras.of(id).tries ?? 0);
+    const tries = isDeletedIn(this.deleted, `${prefix}tries/${id}`) ? 0 : (queue.extras.of(id).tries ?? 0);
     const { isStrict } = queues;
     for (const [key, value] of changesOfMove(operation, { ...location, order, tries, wallMs, isStrict })) {
       const failure = this.changeTo(prefix + key, value);
@@ -290,9 +294,9 @@ class Branch {
   }
 
   /** Returns the next sequence number under a prefix. The callback returns the key suffix for a number. */
-  private nextNumber(prefix: string, placeOf: (number: number) => string): number | Failure {
+  private nextNumber(prefix: string, keySuffixOf: (number: number) => string): number | Failure {
     const isFree = (number: number): boolean =>
-      this.space.lend(keyText(Buffer.from(prefix + placeOf(number)))) === null;
+      this.space.lend(keyText(Buffer.from(prefix + keySuffixOf(number)))) === null;
     return this.call.numbers.next(prefix, isFree);
   }
 
@@ -362,7 +366,7 @@ function holds(space: KeySpace, compare: Compare): boolean {
 }
 
 /** `live` holds the keys in the range. */
-function holdsInRange(space: KeySpace, compare: RangeCompare, live: Victims): boolean {
+function holdsInRange(space: KeySpace, compare: RangeCompare, live: DeleteSet): boolean {
   if (compare.target === 'value')
     return live.keys.every((key) => holds(space, { ...compare, key: keyBytes(key) }));
   const { target, comparison, number } = compare;

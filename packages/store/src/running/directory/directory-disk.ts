@@ -4,7 +4,7 @@
  */
 import type { Incarnation } from '@kvd/paxos';
 import type { CompactableStore, OrderedStore } from '../../database/ordered-store.js';
-import type { AheadFile } from '../log/ahead-file.js';
+import type { WalFile } from '../log/wal-file.js';
 import type { SideFile } from '../log/side-file.js';
 
 export type StorePart = 'log' | 'state';
@@ -24,7 +24,7 @@ export type StorePart = 'log' | 'state';
  *     state-dropped      the most recently dropped state
  *     repairs            what was quarantined or dropped, and when (repairs.ts)
  */
-export type Part =
+export type DataDirectoryPart =
   | StorePart
   | 'values'
   | 'acknowledged'
@@ -38,7 +38,7 @@ export type Part =
   | 'repairs';
 
 /** What the verification found. Null means that there is no damage. */
-export interface Verdict {
+export interface VerificationResult {
   readonly logDamage: string | null;
   readonly stateDamage: string | null;
 }
@@ -46,19 +46,19 @@ export interface Verdict {
 export interface DirectoryDisk {
   /** Its name in messages. */
   readonly name: string;
-  exists(part: Part): boolean;
+  exists(part: DataDirectoryPart): boolean;
   /** Names of subdirectories that no replica created. */
   strangers(): readonly string[];
   /** @throws StoreError damaged: it exists and cannot be read */
-  readText(part: Part): string | null;
+  readText(part: DataDirectoryPart): string | null;
   /** Writes the text atomically, and syncs it. */
-  writeText(part: Part, text: string): void;
+  writeText(part: DataDirectoryPart, text: string): void;
   /** Synced. */
-  remove(parts: readonly Part[]): void;
+  remove(parts: readonly DataDirectoryPart[]): void;
   /** If there is a state, moves state/ and values/ to state-dropped/, replacing any earlier one. */
   dropState(): void;
   /** Quarantines `parts` in a new subdirectory of set-aside/, with a copy of the identity, and returns its name. */
-  setAside(parts: readonly Part[], label: string, reason: string): string;
+  setAside(parts: readonly DataDirectoryPart[], label: string, reason: string): string;
   /** @throws StoreError */
   openLog(createIfMissing: boolean): Promise<CompactableStore>;
   /** @throws StoreError */
@@ -67,13 +67,13 @@ export interface DirectoryDisk {
   createSide(bytes: Buffer): void;
   /** @throws StoreError damaged */
   openSide(): SideFile;
-  aheadFile(): AheadFile;
+  aheadFile(): WalFile;
   /**
    * Verifies parts, without a time limit. Their databases must be closed. If the log is intact, its WAL has been
    * replayed into its database afterwards.
    * @throws DirectoryError locked; StoreError
    */
-  verify(parts: readonly StorePart[]): Promise<Verdict>;
+  verify(parts: readonly StorePart[]): Promise<VerificationResult>;
   /**
    * Checks that the disk is responsive. Call it before marking anything as corrupt.
    * @throws StoreError away: nothing is known about the data

@@ -5,18 +5,18 @@ import type { LoadedLog } from '../log/log-loader.js';
 import { loadFrom, writeAll } from '../../as-promise.js';
 import { formatStateOps, freshState, type LoadedState, loadState } from '../state/state-loader.js';
 import type { DirectoryDisk } from './directory-disk.js';
-import { noteRepair } from './repairs.js';
-import { damageIn, noteIn, opening } from './stores.js';
+import { recordRepair } from './repairs.js';
+import { damageIn, readMarkerFile, opening } from './stores.js';
 
 /** Prefix of the text in `state-condemned` once the state has been dropped: state/ is then incomplete. */
 const DROPPED = 'dropped: ';
 
-export interface StateParts {
+export interface OpenedState {
   readonly store: OrderedStore;
   readonly loaded: LoadedState;
 }
 
-export async function createState(disk: DirectoryDisk): Promise<StateParts> {
+export async function createState(disk: DirectoryDisk): Promise<OpenedState> {
   // Values of an earlier state must not be mistaken for this one's.
   disk.remove(['values']);
   const store = await opening(disk, () => disk.openState(true));
@@ -33,8 +33,8 @@ export async function openState(
   setAside: string[],
   damage: string | null,
   log: LoadedLog,
-): Promise<StateParts> {
-  const condemned = noteIn(disk, 'state-condemned');
+): Promise<OpenedState> {
+  const condemned = readMarkerFile(disk, 'state-condemned');
   let reason = condemned ?? damage;
   if (reason === null) {
     try {
@@ -55,7 +55,7 @@ export async function openState(
   if (condemned?.startsWith(DROPPED)) {
     disk.remove(['state', 'values']);
   } else {
-    noteRepair(disk, 'state', reason);
+    recordRepair(disk, 'state', reason);
     disk.dropState();
     disk.writeText('state-condemned', DROPPED + reason);
   }

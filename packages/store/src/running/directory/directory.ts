@@ -16,10 +16,10 @@ import { formatSide } from '../log/side-file.js';
 import { closed, loadFrom, writeAll } from '../../as-promise.js';
 import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from '../state/kv-state-options.js';
 import { KvState } from '../state/kv-state.js';
-import type { Patience } from '../verify/reader-process.js';
+import type { DiskWaitOptions } from '../verify/reader-process.js';
 import { WitnessState } from '../state/witness-state.js';
 import type { DirectoryDisk, StorePart } from './directory-disk.js';
-import { createState, openState, type StateParts } from './directory-state.js';
+import { createState, openState, type OpenedState } from './directory-state.js';
 import {
   type DirectoryIdentity,
   decodeIdentity,
@@ -27,8 +27,8 @@ import {
   FORMAT_OF_LEVEL_0,
   FORMAT_VERSION,
 } from './identity-file.js';
-import { noteRepair, type Repair, repairsIn } from './repairs.js';
-import { damageIn, noteIn, opening, withRoom } from './stores.js';
+import { recordRepair, type Repair, repairsIn } from './repairs.js';
+import { damageIn, readMarkerFile, opening, withReserveFallback } from './stores.js';
 
 export interface DirectoryRequest {
   readonly replicaId: ReplicaId;
@@ -44,7 +44,7 @@ export interface DirectoryRequest {
   /** Whether to keep a reserve file, whose space is released when the disk is full. Default: true. */
   readonly reserve?: boolean;
   /** How to wait for an unresponsive disk. */
-  readonly patience?: Patience;
+  readonly patience?: DiskWaitOptions;
 }
 
 export interface OpenedDirectory {
@@ -92,7 +92,7 @@ const FORMATTED = ['log', 'state', 'values', 'acknowledged'] as const;
  * The parts that are quarantined. `identity.json` is only copied, because it must identify the directory's owner until
  * a new one replaces it.
  */
-const DAMAGEABLE = [...FORMATTED, 'state-condemned', 'log-condemned'] as const;
+const QUARANTINED_PARTS = [...FORMATTED, 'state-condemned', 'log-condemned'] as const;
 const NO_CLUSTER = '';
 
 /**
@@ -101,7 +101,7 @@ const NO_CLUSTER = '';
  */
 export async function openOnDisk(disk: DirectoryDisk, request: DirectoryRequest): Promise<OpenedDirectory> {
   const { founding, witness } = request;
-  const start: Start = {
+  const context: OpenContext = {
     disk,
     request,
     founding,
@@ -110,15 +110,17 @@ export async function openOnDisk(disk: DirectoryDisk, request: DirectoryRequest)
     mayFound: true,
     setAside: [],
   };
-  const present = await takeStock(start);
-  if (present === null) return format(start);
-  const parts: readonly StorePart[] = isWitness(start) ? ['log'] : ['log', 'state'];
-  const { logDamage, stateDamage } = await withRoom(disk, () => disk.verify(parts));
-  return logDamage === null ? open(start, present, stateDamage) : formatAnew(start, 'log-damaged', logDamage);
+  const present = await inspectDirectory(context);
+  if (present === null) return format(context);
+  const parts: readonly StorePart[] = isWitness(context) ? ['log'] : ['log', 'state'];
+  const { logDamage, stateDamage } = await withReserveFallback(disk, () => disk.verify(parts));
+  return logDamage === null
+    ? open(context, present, stateDamage)
+    : quarantineAndFormat(context, 'log-damaged', logDamage);
 }
 
 /** The state of one attempt to open a directory. */
-interface Start {
+interface OpenContext {
   readonly disk: DirectoryDisk;
   readonly request: DirectoryRequest;
   /** The founding list recorded in the directory, otherwise the requested one. */
@@ -130,32 +132,32 @@ interface Start {
   readonly setAside: string[];
 }
 
-function isWitness({ witness }: Start): boolean {
+function isWitness({ witness }: OpenContext): boolean {
   return witness ?? false;
 }
 
 /** The identity of a directory that can be opened; null if it has to be formatted. */
-async function takeStock(start: Start): Promise<DirectoryIdentity | null> {
-  const { disk } = start;
+async function inspectDirectory(context: OpenContext): Promise<DirectoryIdentity | null> {
+  const { disk } = context;
   if (disk.exists('formatting')) {
     // The replica sends no promise before formatting completes, so nothing is lost. If another process is formatting,
     // it holds the lock.
     await refuseIfLocked(disk);
     disk.remove(FORMATTED);
-    takeOver(start);
+    adoptAfterInterruptedFormat(context);
     return null;
   }
   const used = FORMATTED.some((part) => disk.exists(part));
   const hasIdentity = disk.exists('identity.json');
-  if (!hasIdentity && !disk.exists('acknowledged')) refuseStrangers(disk);
+  if (!hasIdentity && !disk.exists('acknowledged')) refuseUnknownSubdirectories(disk);
   if (!hasIdentity && !used) return null;
   let reason = 'the identity file is missing';
   try {
     const text = disk.readText('identity.json');
     if (text !== null) {
       const identity = decodeIdentity(text);
-      adopt(start, identity);
-      const condemned = noteIn(disk, 'log-condemned');
+      adopt(context, identity);
+      const condemned = readMarkerFile(disk, 'log-condemned');
       if (disk.exists('log') && condemned === null) return identity;
       reason = condemned ?? 'log/ is missing';
     }
@@ -165,12 +167,12 @@ async function takeStock(start: Start): Promise<DirectoryIdentity | null> {
   }
   refuseIfRemoved(disk);
   await refuseIfLocked(disk);
-  await moveAside(start, 'log-lost', reason);
+  await quarantine(context, 'log-lost', reason);
   return null;
 }
 
 /** Rejects a directory that has unknown subdirectories, unless something shows that a replica has used it. */
-function refuseStrangers(disk: DirectoryDisk): void {
+function refuseUnknownSubdirectories(disk: DirectoryDisk): void {
   if (disk.exists('set-aside') || disk.exists('removed')) return;
   const strangers = disk.strangers();
   if (strangers.length === 0) return;
@@ -181,10 +183,10 @@ function refuseStrangers(disk: DirectoryDisk): void {
 }
 
 /** After interrupted formatting: adopts the identity file, which is either the old one or already the new one. */
-function takeOver(start: Start): void {
+function adoptAfterInterruptedFormat(context: OpenContext): void {
   try {
-    const text = start.disk.readText('identity.json');
-    if (text !== null) adopt(start, decodeIdentity(text));
+    const text = context.disk.readText('identity.json');
+    if (text !== null) adopt(context, decodeIdentity(text));
   } catch (error) {
     if (!(error instanceof StoreError)) throw error;
   }
@@ -194,30 +196,30 @@ function takeOver(start: Start): void {
  * Fills in from the identity file whatever the request does not specify.
  * @throws DirectoryError foreign, and others
  */
-function adopt(start: Start, identity: DirectoryIdentity): void {
-  checkOwner(start.disk, start.request, identity);
-  start.witness ??= identity.witness;
-  checkKind(start, identity);
-  refuseIfRemoved(start.disk);
-  start.founding = identity.founding;
-  start.clusterId = identity.clusterId;
-  start.mayFound &&= identity.mayFound;
+function adopt(context: OpenContext, identity: DirectoryIdentity): void {
+  checkOwner(context.disk, context.request, identity);
+  context.witness ??= identity.witness;
+  checkKind(context, identity);
+  refuseIfRemoved(context.disk);
+  context.founding = identity.founding;
+  context.clusterId = identity.clusterId;
+  context.mayFound &&= identity.mayFound;
 }
 
-async function moveAside(start: Start, label: string, reason: string): Promise<void> {
-  await start.disk.mustAnswer();
-  noteRepair(start.disk, 'log', reason);
-  const place = start.disk.setAside(DAMAGEABLE, label, reason);
-  start.setAside.push(`${reason}; what there was is kept in ${place}`);
+async function quarantine(context: OpenContext, label: string, reason: string): Promise<void> {
+  await context.disk.mustAnswer();
+  recordRepair(context.disk, 'log', reason);
+  const quarantinePath = context.disk.setAside(QUARANTINED_PARTS, label, reason);
+  context.setAside.push(`${reason}; what there was is kept in ${quarantinePath}`);
 }
 
 async function refuseIfLocked(disk: DirectoryDisk): Promise<void> {
-  if (disk.exists('log')) await withRoom(disk, () => disk.verify(['log']));
+  if (disk.exists('log')) await withReserveFallback(disk, () => disk.verify(['log']));
 }
 
 /** A removed replica must not rejoin, even with a reformatted directory. */
 function refuseIfRemoved(disk: DirectoryDisk): void {
-  const message = noteIn(disk, 'removed');
+  const message = readMarkerFile(disk, 'removed');
   if (message !== null) throw new DirectoryError('removed', message);
 }
 
@@ -245,7 +247,11 @@ function checkOwner(disk: DirectoryDisk, request: DirectoryRequest, identity: Di
 }
 
 /** @throws DirectoryError the given list matches neither the founders nor the known members */
-function checkFounding({ disk, request }: Start, { founding }: DirectoryIdentity, log?: LoadedLog): void {
+function checkFounding(
+  { disk, request }: OpenContext,
+  { founding }: DirectoryIdentity,
+  log?: LoadedLog,
+): void {
   if (!request.founding) return;
   const members = log?.recovered.configurations.at(-1)?.configuration.members ?? [];
   const given = foundingMembers(request.founding);
@@ -264,11 +270,11 @@ function checkFounding({ disk, request }: Start, { founding }: DirectoryIdentity
  * A witness and other replicas cannot take over each other's directory. A witness's log cannot rebuild a
  * state, and a witness would not keep an existing state up to date.
  */
-function checkKind(start: Start, identity: DirectoryIdentity): void {
+function checkKind(context: OpenContext, identity: DirectoryIdentity): void {
   const { witness } = identity;
-  if (witness === isWitness(start)) return;
-  checkFounding(start, identity);
-  const { name } = start.disk;
+  if (witness === isWitness(context)) return;
+  checkFounding(context, identity);
+  const { name } = context.disk;
   const message = witness
     ? `${name} belongs to a witness, which keeps no state; this replica is not a witness`
     : `${name} keeps a state, but this replica is a witness`;
@@ -279,15 +285,15 @@ function checkKind(start: Start, identity: DirectoryIdentity): void {
  * Formats the directory. The `formatting` file exists from before the first part is created until after `identity.json`
  * is written, so interrupted formatting is detected and starts over.
  */
-async function format(start: Start): Promise<OpenedDirectory> {
-  const { disk, founding, clusterId } = start;
+async function format(context: OpenContext): Promise<OpenedDirectory> {
+  const { disk, founding, clusterId } = context;
   if (founding === null) {
     throw new DirectoryError('founding-missing', `${disk.name} is new: the founding members must be given`);
   }
-  const mayFound = start.mayFound && founding !== '' && !disk.exists('set-aside');
-  const { replicaId } = start.request;
+  const mayFound = context.mayFound && founding !== '' && !disk.exists('set-aside');
+  const { replicaId } = context.request;
   const incarnation = disk.newIncarnation();
-  const witness = isWitness(start);
+  const witness = isWitness(context);
   const format = FORMAT_OF_LEVEL_0;
   const identity = { format, replicaId, incarnation, clusterId, founding, mayFound, witness, level: 0 };
   disk.writeText('formatting', '');
@@ -298,51 +304,60 @@ async function format(start: Start): Promise<OpenedDirectory> {
   await writeAll(logStore, formatLogOps(loaded.recovered.identity));
   const state = witness ? null : await createState(disk);
   disk.createSide(formatSide(loaded.recovered.marker));
-  if (start.request.reserve !== false) disk.setReserve(true);
+  if (context.request.reserve !== false) disk.setReserve(true);
   disk.writeText('identity.json', encodeIdentity(identity));
   disk.remove(['formatting']);
-  return assemble(start, identity, { logStore, loaded, state }, true);
+  return assemble(context, identity, { logStore, loaded, state }, true);
 }
 
-async function formatAnew(start: Start, label: string, reason: string): Promise<OpenedDirectory> {
-  await moveAside(start, label, reason);
-  return format(start);
+async function quarantineAndFormat(
+  context: OpenContext,
+  label: string,
+  reason: string,
+): Promise<OpenedDirectory> {
+  await quarantine(context, label, reason);
+  return format(context);
 }
 
 /** Opens a directory whose log was verified. */
 async function open(
-  start: Start,
+  context: OpenContext,
   identity: DirectoryIdentity,
   stateDamage: string | null,
 ): Promise<OpenedDirectory> {
-  const { disk } = start;
+  const { disk } = context;
   const logStore = await opening(disk, () => disk.openLog(false));
   const loaded = await loadFrom(logStore, loadLog).catch(damageIn);
-  if (typeof loaded === 'string') return formatAnew(start, 'log-damaged', loaded);
+  if (typeof loaded === 'string') return quarantineAndFormat(context, 'log-damaged', loaded);
   try {
-    checkFounding(start, identity, loaded);
+    checkFounding(context, identity, loaded);
     const { replicaId, incarnation } = loaded.recovered.identity;
     if (incarnation === identity.incarnation && replicaId === identity.replicaId) {
-      const state = isWitness(start) ? null : await openState(disk, start.setAside, stateDamage, loaded);
-      return assemble(start, identity, { logStore, loaded, state }, false);
+      const state = isWitness(context) ? null : await openState(disk, context.setAside, stateDamage, loaded);
+      return assemble(context, identity, { logStore, loaded, state }, false);
     }
   } catch (error) {
     await closed(logStore);
     throw error;
   }
   await closed(logStore);
-  return formatAnew(start, 'log-foreign', 'log/ and identity.json were not formatted together');
+  return quarantineAndFormat(context, 'log-foreign', 'log/ and identity.json were not formatted together');
 }
 
-interface Parts {
+interface OpenedStores {
   readonly logStore: CompactableStore;
   readonly loaded: LoadedLog;
   /** Null for a witness. */
-  readonly state: StateParts | null;
+  readonly state: OpenedState | null;
 }
 
-function assemble(start: Start, identity: DirectoryIdentity, parts: Parts, isNew: boolean): OpenedDirectory {
-  const { disk, request, setAside } = start;
+function assemble(
+  context: OpenContext,
+  identity: DirectoryIdentity,
+  parts: OpenedStores,
+  isNew: boolean,
+): OpenedDirectory {
+  const { disk, request, setAside } = context;
   const verify = (done: Done<void>): void => {
     disk.verify(['log']).then(
       ({ logDamage }) => done(logDamage === null ? null : damaged(logDamage), undefined),
@@ -350,14 +365,14 @@ function assemble(start: Start, identity: DirectoryIdentity, parts: Parts, isNew
     );
   };
   let written = identity;
-  const note = (news: Partial<DirectoryIdentity>): void => {
-    const next = { ...written, ...news };
+  const updateIdentity = (changes: Partial<DirectoryIdentity>): void => {
+    const next = { ...written, ...changes };
     disk.writeText('identity.json', encodeIdentity(next));
     written = next;
   };
   /** Synced before the log holds anything that a release with a lower maximum cluster version cannot read. */
   const noteLevel = (level: number): number => {
-    if (level > written.level) note({ format: FORMAT_VERSION, level });
+    if (level > written.level) updateIdentity({ format: FORMAT_VERSION, level });
     return written.level;
   };
   const logParts = {
@@ -382,25 +397,25 @@ function assemble(start: Start, identity: DirectoryIdentity, parts: Parts, isNew
     isNew,
     setAside,
     repairs: repairsIn(disk),
-    noteRebuilt: (reason) => noteRepair(disk, 'state', reason),
+    noteRebuilt: (reason) => recordRepair(disk, 'state', reason),
     setClusterId(clusterId) {
       if (written.clusterId === clusterId) return;
       if (written.clusterId !== NO_CLUSTER) {
         const message = `${disk.name} belongs to cluster ${written.clusterId}, not ${clusterId}`;
         throw new DirectoryError('foreign', message);
       }
-      note({ clusterId });
+      updateIdentity({ clusterId });
     },
     condemnState: (reason) => disk.writeText('state-condemned', reason),
     condemnLog: (reason) => disk.writeText('log-condemned', reason),
     leaveCluster(reason) {
       // Clear the cluster id first, because a quarantined directory keeps it.
-      note({ clusterId: NO_CLUSTER });
+      updateIdentity({ clusterId: NO_CLUSTER });
       disk.writeText('log-condemned', reason);
     },
     noteRemoved: (message) => disk.writeText('removed', message),
-    setReserve: (held) => disk.setReserve(held && start.request.reserve !== false),
-    hasReserve: () => start.request.reserve === false || disk.hasReserve(),
+    setReserve: (held) => disk.setReserve(held && context.request.reserve !== false),
+    hasReserve: () => context.request.reserve === false || disk.hasReserve(),
     async close() {
       await closed(log);
       await closed(state);

@@ -19,20 +19,20 @@ import { setTimeout } from 'node:timers/promises';
 import type { OrderedStore } from '../../database/ordered-store.js';
 import { asStoreError, DirectoryError, damaged, StoreError } from '../../errors.js';
 import { LevelStore, type LevelStoreOptions } from '../../leveldb/index.js';
-import { type AheadFile, DiskAheadFile } from '../log/ahead-file.js';
+import { type WalFile, DiskWalFile } from '../log/wal-file.js';
 import { DiskSideFile, type SideFile } from '../log/side-file.js';
-import { readText } from '../../readable.js';
+import { readText } from '../../read-retry.js';
 import { syncDirectory, writeSynced } from '../../synced-files.js';
 import { StateStore } from '../state/state-store.js';
-import type { Patience } from '../verify/reader-process.js';
-import { mustAnswer, untilItAnswers, verifyInChild } from '../verify/verify-child.js';
-import type { DirectoryDisk, Part, StorePart, Verdict } from './directory-disk.js';
+import type { DiskWaitOptions } from '../verify/reader-process.js';
+import { assertDiskResponds, waitUntilDiskResponds, verifyInChild } from '../verify/verify-child.js';
+import type { DirectoryDisk, DataDirectoryPart, StorePart, VerificationResult } from './directory-disk.js';
 import { type DirectoryRequest, type OpenedDirectory, openOnDisk } from './directory.js';
 
 const MIB = 1024 * 1024;
 /** Permissions of a directory that holds data, and of its parents. */
-const PRIVATE = 0o700;
-const USUAL = 0o777;
+const PRIVATE_MODE = 0o700;
+const DEFAULT_MODE = 0o777;
 /** Space for LevelDB to open on a full disk: it first writes its WAL files out as tables. */
 const RESERVE_BYTES = 80 * MIB;
 const RESERVE = 'reserve';
@@ -47,7 +47,7 @@ const OUTDATED_MAX = 4096;
 const DEAD_BYTES_MAX = 64 * MIB;
 
 /** Subdirectories that a replica or a file system creates. */
-const FOLDERS = new Set(['kept-log', 'set-aside', 'state-dropped', 'lost+found']);
+const KNOWN_DIRECTORIES = new Set(['kept-log', 'set-aside', 'state-dropped', 'lost+found']);
 const STORES = new Set(['log', 'state', 'values']);
 
 const STORE_OPTIONS: Record<StorePart | 'values', Omit<LevelStoreOptions, 'createIfMissing'>> = {
@@ -70,7 +70,7 @@ const STORE_OPTIONS: Record<StorePart | 'values', Omit<LevelStoreOptions, 'creat
 const STATE_WRITE_BUFFER_BYTES = [32 * MIB, 26 * MIB, 39 * MIB, 29 * MIB, 35 * MIB] as const;
 
 /** Retry interval for an unreachable disk. */
-const AWAY_MS = 5_000;
+const UNREACHABLE_RETRY_MS = 5_000;
 
 /**
  * Opens the data directory of a replica, or formats a new one. Waits for an unresponsive disk. Only one process may
@@ -82,11 +82,11 @@ export async function openDirectory(path: string, request: DirectoryRequest): Pr
   const disk = new FileDisk(resolve(path), request.replicaId, request.patience);
   for (;;) {
     try {
-      await untilItAnswers(disk.name, disk.patience);
+      await waitUntilDiskResponds(disk.name, disk.patience);
       const isUnused = isEmptyAndOurs(disk.name);
       makeDirectory(disk.name);
       const opened = await openOnDisk(disk, request);
-      if (isUnused) closeToOthers(disk.name);
+      if (isUnused) restrictToOwner(disk.name);
       disk.patience.onWait?.(null);
       return opened;
     } catch (error) {
@@ -96,7 +96,7 @@ export async function openDirectory(path: string, request: DirectoryRequest): Pr
         throw error;
       }
       disk.patience.onWait?.(message);
-      await setTimeout(AWAY_MS, undefined, { signal: disk.patience.signal });
+      await setTimeout(UNREACHABLE_RETRY_MS, undefined, { signal: disk.patience.signal });
     }
   }
 }
@@ -106,11 +106,11 @@ export class FileDisk implements DirectoryDisk {
   constructor(
     readonly name: string,
     private readonly replicaId: ReplicaId = 0,
-    readonly patience: Patience = {},
+    readonly patience: DiskWaitOptions = {},
   ) {}
 
   /** A part for which stat fails also counts as existing. */
-  exists(part: Part): boolean {
+  exists(part: DataDirectoryPart): boolean {
     try {
       return statSync(this.path(part), { throwIfNoEntry: false }) !== undefined;
     } catch {
@@ -121,28 +121,30 @@ export class FileDisk implements DirectoryDisk {
   /** Includes a log or state directory that holds no LevelDB. Ignores files, because operators may keep notes there. */
   strangers(): readonly string[] {
     return readdirSync(this.name, { withFileTypes: true })
-      .filter((entry) => entry.isDirectory() && !entry.name.startsWith('.') && !FOLDERS.has(entry.name))
+      .filter(
+        (entry) => entry.isDirectory() && !entry.name.startsWith('.') && !KNOWN_DIRECTORIES.has(entry.name),
+      )
       .map(({ name }) => name)
-      .filter((name) => !STORES.has(name) || !this.isLevel(name));
+      .filter((name) => !STORES.has(name) || !this.isLevelDb(name));
   }
 
-  private isLevel(folder: string): boolean {
+  private isLevelDb(folder: string): boolean {
     const names = readdirSync(join(this.name, folder));
     return names.length === 0 || names.some((name) => name === 'CURRENT' || name.startsWith('MANIFEST-'));
   }
 
-  readText(part: Part): string | null {
+  readText(part: DataDirectoryPart): string | null {
     return this.exists(part) ? readText(part, this.path(part)) : null;
   }
 
-  writeText(part: Part, text: string): void {
+  writeText(part: DataDirectoryPart, text: string): void {
     const temporary = `${this.path(part)}.new`;
     writeSynced(temporary, Buffer.from(text));
     renameSync(temporary, this.path(part));
     this.sync();
   }
 
-  remove(parts: readonly Part[]): void {
+  remove(parts: readonly DataDirectoryPart[]): void {
     for (const part of parts) rmSync(this.path(part), { recursive: true, force: true });
     this.sync();
   }
@@ -165,19 +167,19 @@ export class FileDisk implements DirectoryDisk {
     this.remove(['state', 'values']);
   }
 
-  setAside(parts: readonly Part[], label: string, reason: string): string {
+  setAside(parts: readonly DataDirectoryPart[], label: string, reason: string): string {
     const aside = this.path('set-aside');
     mkdirSync(aside, { recursive: true });
     const numbers = readdirSync(aside).map((name) => Number.parseInt(name, 10) || 0);
-    const place = join(aside, `${Math.max(0, ...numbers) + 1}-${label}`);
-    mkdirSync(place);
-    writeSynced(join(place, 'REASON'), Buffer.from(`${reason}\n`));
+    const quarantinePath = join(aside, `${Math.max(0, ...numbers) + 1}-${label}`);
+    mkdirSync(quarantinePath);
+    writeSynced(join(quarantinePath, 'REASON'), Buffer.from(`${reason}\n`));
     syncDirectory(aside);
-    this.copyIdentity(join(place, 'identity.json'));
-    for (const part of parts) if (this.exists(part)) renameSync(this.path(part), join(place, part));
-    syncDirectory(place);
+    this.copyIdentity(join(quarantinePath, 'identity.json'));
+    for (const part of parts) if (this.exists(part)) renameSync(this.path(part), join(quarantinePath, part));
+    syncDirectory(quarantinePath);
     this.sync();
-    return place;
+    return quarantinePath;
   }
 
   async openLog(createIfMissing: boolean): Promise<LevelStore> {
@@ -200,20 +202,20 @@ export class FileDisk implements DirectoryDisk {
     return new DiskSideFile(this.path('acknowledged'));
   }
 
-  aheadFile(): AheadFile {
-    return new DiskAheadFile(this.path('log'));
+  aheadFile(): WalFile {
+    return new DiskWalFile(this.path('log'));
   }
 
   private sync(): void {
     syncDirectory(this.name);
   }
 
-  verify(parts: readonly StorePart[]): Promise<Verdict> {
+  verify(parts: readonly StorePart[]): Promise<VerificationResult> {
     return verifyInChild(this.name, parts, this.patience);
   }
 
   mustAnswer(): Promise<void> {
-    return mustAnswer(this.name, this.patience);
+    return assertDiskResponds(this.name, this.patience);
   }
 
   newIncarnation(): string {
@@ -251,7 +253,7 @@ export class FileDisk implements DirectoryDisk {
     }
   }
 
-  private path(part: Part): string {
+  private path(part: DataDirectoryPart): string {
     return join(this.name, part);
   }
 }
@@ -301,9 +303,9 @@ function isEmptyAndOurs(path: string): boolean {
   return isForAll && readdirSync(path).every((name) => name === 'lost+found');
 }
 
-function closeToOthers(path: string): void {
+function restrictToOwner(path: string): void {
   try {
-    chmodSync(path, PRIVATE);
+    chmodSync(path, PRIVATE_MODE);
   } catch {
     // Some file systems have the same permissions for all directories.
   }
@@ -312,9 +314,9 @@ function closeToOthers(path: string): void {
 /**
  * Creates a directory that only its owner can read, and its parents with default permissions. Syncs the parent of each.
  */
-export function makeDirectory(path: string, mode = PRIVATE): void {
+export function makeDirectory(path: string, mode = PRIVATE_MODE): void {
   if (existsSync(path)) return;
-  makeDirectory(dirname(path), USUAL);
+  makeDirectory(dirname(path), DEFAULT_MODE);
   try {
     // Not recursive: Node.js 20 would retry forever if a parent allows no subdirectories (procfs).
     mkdirSync(path, { mode });

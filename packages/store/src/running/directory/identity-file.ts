@@ -57,8 +57,10 @@ const FIELDS: Readonly<Record<Field, string>> = {
 const DEFAULTS: Readonly<Record<string, unknown>> = { witness: false, level: 0 };
 
 export function encodeIdentity(identity: DirectoryIdentity): string {
-  const said = Object.fromEntries(fieldsOf(identity).filter(([name, value]) => value !== DEFAULTS[name]));
-  return `${JSON.stringify({ ...said, check: checkOf(said) })}\n`;
+  const storedFields = Object.fromEntries(
+    fieldsOf(identity).filter(([name, value]) => value !== DEFAULTS[name]),
+  );
+  return `${JSON.stringify({ ...storedFields, check: checkOf(storedFields) })}\n`;
 }
 
 /** @throws StoreError damaged. A newer format is returned as far as it can be read. */
@@ -70,11 +72,11 @@ export function decodeIdentity(text: string): DirectoryIdentity {
     throw damaged('the identity file is not JSON');
   }
   if (typeof parsed !== 'object' || parsed === null) throw damaged('the identity file is not a JSON object');
-  const { check, ...said }: { check?: unknown } = parsed;
-  const fields = fieldsOf({ ...DEFAULTS, ...said });
+  const { check, ...storedFields }: { check?: unknown } = parsed;
+  const fields = fieldsOf({ ...DEFAULTS, ...storedFields });
   if (fields.some(([name, value]) => typeof value !== FIELDS[name]))
     throw damaged('the identity file lacks a field');
-  if (check !== checkOf(said)) throw damaged('the identity file fails its checksum');
+  if (check !== checkOf(storedFields)) throw damaged('the identity file fails its checksum');
   return Object.fromEntries(fields) as unknown as DirectoryIdentity;
 }
 
@@ -83,6 +85,6 @@ function fieldsOf(identity: Partial<Record<Field, unknown>>): (readonly [Field, 
 }
 
 /** The checksum of all fields in order. Later formats must keep this rule, so that corruption can be detected. */
-function checkOf(said: object): string {
-  return crc32(JSON.stringify(said)).toString(16).padStart(8, '0');
+function checkOf(storedFields: object): string {
+  return crc32(JSON.stringify(storedFields)).toString(16).padStart(8, '0');
 }

@@ -8,7 +8,7 @@ import type { Done } from '@kvd/replica';
 import { MemoryContent, MemoryStore, type Schedule, scheduleMicrotask } from '../../database/memory-store.js';
 import { ALL_KEYS, type OrderedStore, type StoreOp } from '../../database/ordered-store.js';
 import { asStoreError, DirectoryError, StoreError } from '../../errors.js';
-import { type AheadFile, SECTOR_BYTES } from '../log/ahead-file.js';
+import { type WalFile, SECTOR_BYTES } from '../log/wal-file.js';
 import { formatLogOps, freshLog } from '../log/log-loader.js';
 import { OrderedLogStore } from '../log/log-store.js';
 import { formatSide, MemorySideFile } from '../log/side-file.js';
@@ -17,22 +17,22 @@ import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from '../state/kv-state-op
 import { KvState } from '../state/kv-state.js';
 import { formatStateOps, freshState } from '../state/state-loader.js';
 import { StateStore } from '../state/state-store.js';
-import { type Check, type Report, Verification } from '../verify/verification.js';
+import { type CheckOutcome, type PartCheckReport, Verification } from '../verify/verification.js';
 import { verifyLogPart, verifyStatePart } from '../verify/verify-parts.js';
-import type { DirectoryDisk, Part, StorePart, Verdict } from './directory-disk.js';
+import type { DirectoryDisk, DataDirectoryPart, StorePart, VerificationResult } from './directory-disk.js';
 import { type DirectoryRequest, type OpenedDirectory, openOnDisk } from './directory.js';
 
 /** The values of the state have a database of their own (state-store.ts). */
-export type Database = StorePart | 'values';
+export type MemoryDatabaseName = StorePart | 'values';
 
 /** Kept small, so that simulations exercise many WAL checkpoints. */
-const AHEAD_SECTORS = 16;
+const WAL_SECTORS = 16;
 
 /** A disk with one data directory. Tests damage it through its public fields. */
 export class MemoryDisk {
   /** `ahead` is the WAL file, with one record per sector. */
-  readonly stores = new Map<Database | 'ahead', MemoryContent>();
-  readonly texts = new Map<Part, string>();
+  readonly stores = new Map<MemoryDatabaseName | 'ahead', MemoryContent>();
+  readonly texts = new Map<DataDirectoryPart, string>();
   /** The side file; null if there is none. */
   side: Buffer | null = null;
   /** What was quarantined, and why. */
@@ -88,7 +88,7 @@ export interface MemoryProcessPorts {
 /** Initial inactivity timeout for a check on a MemoryDisk. */
 const SILENT_MS_MAX = 100;
 /** Ports without timers: the disk responds immediately. */
-const TIMELESS: MemoryProcessPorts = { after: () => undefined, isCutShort: () => false };
+const NO_TIMERS: MemoryProcessPorts = { after: () => undefined, isCutShort: () => false };
 
 /**
  * Opens the disk as a process does at startup. After a crash() of the disk, open it again. `newIncarnation` is called
@@ -100,7 +100,7 @@ export async function openMemoryDirectory(
   request: DirectoryRequest & { readonly newIncarnation: () => Incarnation },
   schedule: Schedule = scheduleMicrotask,
   stateSchedule: Schedule = schedule,
-  ports: MemoryProcessPorts = TIMELESS,
+  ports: MemoryProcessPorts = NO_TIMERS,
 ): Promise<OpenedDirectory> {
   const schedules = { log: schedule, state: stateSchedule };
   const process = new MemoryProcess(disk, schedules, request.newIncarnation, ports);
@@ -150,7 +150,7 @@ function sectorOps(sectors: Buffer, position: number): StoreOp[] {
   }));
 }
 
-function isDatabase(part: Part): part is Database {
+function isDatabase(part: DataDirectoryPart): part is MemoryDatabaseName {
   return part === 'log' || part === 'state' || part === 'values';
 }
 
@@ -175,7 +175,7 @@ class MemoryProcess implements DirectoryDisk {
     if (this.torn.length > 0) this.disk.ahead?.apply(this.torn);
   }
 
-  exists(part: Part): boolean {
+  exists(part: DataDirectoryPart): boolean {
     if (isDatabase(part)) return this.disk.stores.has(part);
     if (part === 'acknowledged') return this.disk.side !== null;
     if (part === 'set-aside') return this.disk.aside.length > 0;
@@ -186,15 +186,15 @@ class MemoryProcess implements DirectoryDisk {
     return [];
   }
 
-  readText(part: Part): string | null {
+  readText(part: DataDirectoryPart): string | null {
     return this.disk.texts.get(part) ?? null;
   }
 
-  writeText(part: Part, text: string): void {
+  writeText(part: DataDirectoryPart, text: string): void {
     this.disk.texts.set(part, text);
   }
 
-  remove(parts: readonly Part[]): void {
+  remove(parts: readonly DataDirectoryPart[]): void {
     for (const part of parts) {
       // The WAL file is in the log's directory.
       if (part === 'log') this.disk.stores.delete('ahead');
@@ -208,7 +208,7 @@ class MemoryProcess implements DirectoryDisk {
     this.remove(['state', 'values']);
   }
 
-  setAside(parts: readonly Part[], label: string, reason: string): string {
+  setAside(parts: readonly DataDirectoryPart[], label: string, reason: string): string {
     this.remove(parts);
     this.disk.aside.push({ label, reason });
     return `set-aside/${this.disk.aside.length}-${label}`;
@@ -231,7 +231,7 @@ class MemoryProcess implements DirectoryDisk {
     });
   }
 
-  private database(name: Database | 'ahead', createIfMissing: boolean): MemoryStore {
+  private database(name: MemoryDatabaseName | 'ahead', createIfMissing: boolean): MemoryStore {
     let content = this.disk.stores.get(name);
     if (content === undefined) {
       if (!createIfMissing) throw new StoreError('damaged', `${name} does not exist`);
@@ -258,8 +258,8 @@ class MemoryProcess implements DirectoryDisk {
     return new MemorySideFile(this.disk.side);
   }
 
-  aheadFile(): AheadFile {
-    const bytes = AHEAD_SECTORS * SECTOR_BYTES;
+  aheadFile(): WalFile {
+    const bytes = WAL_SECTORS * SECTOR_BYTES;
     let open: MemoryStore | null = null;
     return {
       bytes,
@@ -287,7 +287,7 @@ class MemoryProcess implements DirectoryDisk {
     };
   }
 
-  verify(parts: readonly StorePart[]): Promise<Verdict> {
+  verify(parts: readonly StorePart[]): Promise<VerificationResult> {
     const { ports } = this;
     const verification = new Verification({
       silentMsMax: SILENT_MS_MAX,
@@ -311,8 +311,8 @@ class MemoryProcess implements DirectoryDisk {
   }
 
   /** Simulates a check in a child process, which is killed if the disk stops responding. */
-  private check(parts: readonly StorePart[], silentMsMax: number): Promise<Check> {
-    const reports: Report[] = [];
+  private check(parts: readonly StorePart[], silentMsMax: number): Promise<CheckOutcome> {
+    const reports: PartCheckReport[] = [];
     if (this.ports.isCutShort()) return Promise.resolve({ reports, wasSilent: false, how: 'it was killed' });
     const first = this.opened.length;
     return new Promise((resolve, reject) => {
@@ -339,7 +339,7 @@ class MemoryProcess implements DirectoryDisk {
     });
   }
 
-  private async checkParts(parts: readonly StorePart[], reports: Report[]): Promise<void> {
+  private async checkParts(parts: readonly StorePart[], reports: PartCheckReport[]): Promise<void> {
     for (const part of parts) {
       const reason = await this.damageOf(part);
       reports.push(reason === null ? { part, kind: 'ok' } : { part, kind: 'damaged', reason });

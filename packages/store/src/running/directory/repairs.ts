@@ -35,7 +35,7 @@ export function repairsIn(disk: DirectoryDisk): readonly Repair[] {
  * Records a repair and returns all of them. Startup calls this before the repair; if it is interrupted and repeats the
  * repair, that is recorded only once.
  */
-export function noteRepair(disk: DirectoryDisk, part: Repair['part'], reason: string): readonly Repair[] {
+export function recordRepair(disk: DirectoryDisk, part: Repair['part'], reason: string): readonly Repair[] {
   const before = repairsIn(disk);
   const last = before.at(-1);
   const others = last?.part === part && last.reason === reason ? before.slice(0, -1) : before;

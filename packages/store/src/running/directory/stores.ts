@@ -5,7 +5,7 @@ import type { DirectoryDisk } from './directory-disk.js';
 /** Runs `open`, which opens a database. @throws DirectoryError locked; StoreError */
 export async function opening<T>(disk: DirectoryDisk, open: () => Promise<T>): Promise<T> {
   try {
-    return await withRoom(disk, open);
+    return await withReserveFallback(disk, open);
   } catch (error) {
     if (error instanceof StoreError && error.kind === 'locked') {
       throw new DirectoryError('locked', `${disk.name} is in use by another process`);
@@ -24,7 +24,7 @@ export function damageIn(error: unknown): string {
 }
 
 /** Runs `task`. If the disk is full, releases the reserve file and retries. */
-export async function withRoom<T>(disk: DirectoryDisk, task: () => Promise<T>): Promise<T> {
+export async function withReserveFallback<T>(disk: DirectoryDisk, task: () => Promise<T>): Promise<T> {
   try {
     return await task();
   } catch (error) {
@@ -35,7 +35,7 @@ export async function withRoom<T>(disk: DirectoryDisk, task: () => Promise<T>): 
 }
 
 /** The text of a marker file left for this startup. An unreadable file still counts as present. */
-export function noteIn(
+export function readMarkerFile(
   disk: DirectoryDisk,
   part: 'removed' | 'log-condemned' | 'state-condemned',
 ): string | null {

@@ -6,7 +6,7 @@
 import type { Revision, ScanRequest } from '@kvd/protocol';
 import { nextPairs, type Steps } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
-import { isIn, PLAIN_SCAN, textRangeOf } from '../state/key-range.js';
+import { isIn, PLAIN_SCAN, keyStringRangeOf } from '../state/key-range.js';
 import { opened, revisionOfVersion, supersededBy } from './history-records.js';
 import { scanState } from './scan.js';
 
@@ -14,7 +14,7 @@ import { scanState } from './scan.js';
 const VERSIONS_MAX = 4096;
 const DISK_PAGE = 512;
 
-export interface Changes {
+export interface RangeChanges {
   /** Newest first. */
   readonly revisions: readonly Revision[];
   /** There may be more changes before this revision. 0 means that the list covers the whole retained history. */
@@ -24,14 +24,14 @@ export interface Changes {
 /** Finds the changes before a revision. Returns null if the range has too many keys or versions. */
 export function* changesOf(
   model: StateModel,
-  asked: Pick<ScanRequest, 'from' | 'to'>,
+  request: Pick<ScanRequest, 'from' | 'to'>,
   before: Revision,
-): Steps<Changes | null> {
-  const range = textRangeOf(asked);
+): Steps<RangeChanges | null> {
+  const range = keyStringRangeOf(request);
   const { store, generation, spans, revision } = model;
   const compactRevision = model.compactRevisionOf(range);
   const found = new Set(model.space.history.changesOf((key) => isIn(key, range)));
-  const foundSince = (since: Revision): Changes => ({
+  const foundSince = (since: Revision): RangeChanges => ({
     revisions: [...found].filter((each) => each < before).sort((a, b) => b - a),
     since,
   });
@@ -44,8 +44,8 @@ export function* changesOf(
   try {
     const { entries, next } = yield* scanState(model, {
       ...PLAIN_SCAN,
-      from: asked.from,
-      to: asked.to,
+      from: request.from,
+      to: request.to,
       keysOnly: true,
     });
     if (next !== null) return null;

@@ -3,11 +3,11 @@
  * need. For each revision in turn, it removes the versions that the revision superseded, and then the revision's own
  * record. A record that also describes a later revision is left intact.
  *
- * The system keyspace is compacted further than other keys (programs.ts in protocol). When only the events of system
+ * The system keyspace is compacted further than other keys (system-keyspace.ts in protocol). When only the events of system
  * keys are removed from a record, the rest of it is rewritten. Each event keeps its index within its revision, because
  * a reader may resume from there.
  */
-import { type HistoryPosition, isOfPrograms, type Revision } from '@kvd/protocol';
+import { type HistoryPosition, isSystemKey, type Revision } from '@kvd/protocol';
 import { keyBytes } from '../../bytes/bytes.js';
 import { addSealed, subtractSealed } from '../../bytes/content-hash.js';
 import { seal } from '../../bytes/sealed.js';
@@ -40,19 +40,19 @@ interface CompactedPage {
 }
 
 /** What a compaction pass removes: the events of certain keys, up to a revision. */
-interface Round {
+interface CompactionPass {
   readonly from: HistoryPosition;
   readonly through: Revision;
   readonly isGone: (key: string) => boolean;
 }
 
 /** The revision through which the system keyspace is compacted. */
-export const programsThrough = (
+export const systemCompactedThrough = (
   head: Pick<StateHead, 'compactRevision' | 'programsCompactRevision'>,
 ): Revision => Math.max(head.compactRevision, head.programsCompactRevision);
 
 /**
- * Builds the next page of removals. With `ofPrograms`, it covers only system keys; use that when there is nothing else
+ * Builds the next page of removals. With `systemKeysOnly`, it covers only system keys; use that when there is nothing else
  * to remove. `flush` is the sequence number of the write.
  * @throws StoreError damaged
  */
@@ -60,15 +60,15 @@ export function* compactPage(
   { store, spans, onDisk, compactedRevision }: StateModel,
   head: StateHead,
   flush: number,
-  ofPrograms: boolean,
+  systemKeysOnly: boolean,
 ): Steps<CompactedPage> {
   const { generation, kept, programsFrom, compactRevision } = head;
   const begin = { revision: kept.compactedThrough, index: 0 };
-  const { from, through, isGone }: Round = ofPrograms
+  const { from, through, isGone }: CompactionPass = systemKeysOnly
     ? {
         from: programsFrom.revision > begin.revision ? programsFrom : begin,
-        through: programsThrough(head),
-        isGone: isOfPrograms,
+        through: systemCompactedThrough(head),
+        isGone: isSystemKey,
       }
     : { from: begin, through: compactRevision, isGone: () => true };
   const pairs = yield* firstPairs(store, PAGE_READS, {
@@ -104,7 +104,7 @@ export function* compactPage(
     if (revision > through) break;
     for (const part of parts)
       for (const event of part.events) if (isGone(event.key)) removeVersion(event, part.revision);
-    if (!ofPrograms && revision === through) compactedRevision.keep(parts.at(-1) as RevisionPart);
+    if (!systemKeysOnly && revision === through) compactedRevision.keep(parts.at(-1) as RevisionPart);
     const rest = parts.flatMap((part) => without(part, isGone));
     if (rest.length === 0) remove(diskKey, sealed);
     else if (parts.some(({ events }) => events.some(({ key }) => isGone(key)))) {
@@ -114,7 +114,7 @@ export function* compactPage(
       addSealed(hash, value);
       ops.push({ key: diskKey, value });
     }
-    if (ofPrograms)
+    if (systemKeysOnly)
       next = more ? { revision, index: index + last.length } : { revision: revision + 1, index: 0 };
     else compactedThrough = more ? revision - 1 : revision;
     if (ops.length < PAGE_RECORDS) continue;
@@ -130,12 +130,12 @@ export function* compactPage(
 
 /** Returns what remains of a part: one part for each contiguous run of surviving events. */
 function without(part: RevisionPart, isGone: (key: string) => boolean): RevisionPart[] {
-  const rows: { readonly index: number; readonly events: StoredEvent[] }[] = [];
+  const runs: { readonly index: number; readonly events: StoredEvent[] }[] = [];
   for (const [i, event] of part.events.entries()) {
     if (isGone(event.key)) continue;
-    const [index, row] = [part.index + i, rows.at(-1)];
-    if (row !== undefined && row.index + row.events.length === index) row.events.push(event);
-    else rows.push({ index, events: [event] });
+    const [index, lastRun] = [part.index + i, runs.at(-1)];
+    if (lastRun !== undefined && lastRun.index + lastRun.events.length === index) lastRun.events.push(event);
+    else runs.push({ index, events: [event] });
   }
-  return rows.map((row, i) => ({ ...part, ...row, more: part.more || i < rows.length - 1 }));
+  return runs.map((lastRun, i) => ({ ...part, ...lastRun, more: part.more || i < runs.length - 1 }));
 }

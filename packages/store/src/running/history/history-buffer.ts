@@ -7,9 +7,9 @@ import { ByteArena } from '../../bytes/bytes.js';
 import { addSealed, Hash64 } from '../../bytes/content-hash.js';
 import { seal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
-import type { Victims } from '../apply/victims.js';
+import type { DeleteSet } from '../apply/delete-set.js';
 import { type KvRecord, modRevisionOf } from '../state/kv-record.js';
-import { hasNewValue, valueOp } from '../state/values-apart.js';
+import { hasNewValue, valueOp } from '../state/out-of-line-values.js';
 import {
   type LoggedRecord,
   revisionKey,
@@ -22,12 +22,12 @@ import type { VersionSpans } from './version-spans.js';
 
 /** The keys of one bulk deletion. */
 interface Deletion {
-  readonly victims: Victims;
+  readonly victims: DeleteSet;
   readonly superseded: Revision;
 }
 
-function versionIn({ victims, superseded }: Deletion, i: number): Version {
-  const record = victims.recordAt(i) as KvRecord;
+function versionIn({ victims: deleteSet, superseded }: Deletion, i: number): Version {
+  const record = deleteSet.recordAt(i) as KvRecord;
   return { revision: modRevisionOf(record), superseded, record };
 }
 
@@ -48,7 +48,7 @@ export class HistoryLayer {
   private readonly deleted: Deletion[] = [];
 
   get versionCount(): number {
-    return this.deleted.reduce((count, { victims }) => count + victims.length, this.keys.length);
+    return this.deleted.reduce((count, { victims: deleteSet }) => count + deleteSet.length, this.keys.length);
   }
 
   /** Adds a version that revision `superseded` replaced or deleted. */
@@ -60,8 +60,8 @@ export class HistoryLayer {
   }
 
   /** Adds the versions of all these keys, which revision `superseded` deleted. */
-  addDeletion(victims: Victims, superseded: Revision): void {
-    this.deleted.push({ victims, superseded });
+  addDeletion(deleteSet: DeleteSet, superseded: Revision): void {
+    this.deleted.push({ victims: deleteSet, superseded });
   }
 
   /** The key's versions. Their records are valid only until the layer is flushed. */
@@ -135,7 +135,7 @@ export class HistoryBuffer {
   ): Generator<readonly [key: string, version: Version]> {
     for (const layer of this.layers())
       for (const [key, version] of layer.versions())
-        if (isWanted(key) && wasValid(version, revision)) yield [key, owned(version)];
+        if (isWanted(key) && wasValid(version, revision)) yield [key, withCopiedRecord(version)];
   }
 
   /** Returns the in-memory revision records from `revision` onward. The first record may begin earlier. */
@@ -184,15 +184,15 @@ export class HistoryBuffer {
     return this.frozen === null ? [this.active] : [this.active, this.frozen];
   }
 
-  private find(key: string, isIt: (version: Version) => boolean): Version | undefined {
+  private find(key: string, matches: (version: Version) => boolean): Version | undefined {
     for (const layer of this.layers())
-      for (const version of layer.versionsOf(key)) if (isIt(version)) return owned(version);
+      for (const version of layer.versionsOf(key)) if (matches(version)) return withCopiedRecord(version);
     return undefined;
   }
 }
 
 /** The version with a copy of its record. */
-function owned(version: Version): Version {
+function withCopiedRecord(version: Version): Version {
   return { ...version, record: Buffer.from(version.record) };
 }
 

@@ -8,13 +8,13 @@ import type { HistoryQuery } from '@kvd/replica';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
 import { nextPairs, type Steps } from '../../steps.js';
 import { compacted, type StateModel } from '../apply/model.js';
-import { textRangeOf } from '../state/key-range.js';
+import { keyStringRangeOf } from '../state/key-range.js';
 import { entryOf, type KvRecord, modRevisionOf } from '../state/kv-record.js';
-import { completeAll } from '../state/values-apart.js';
+import { loadValues } from '../state/out-of-line-values.js';
 import { changesOf } from './changes-of-range.js';
-import { FAR_EVENTS, HistoryLines, missing, NEAR_EVENTS } from './history-lines.js';
+import { FALLBACK_SCAN_EVENTS, HistoryPageBuilder, missing, INITIAL_SCAN_EVENTS } from './history-pages.js';
 import { decodeVersion, opened, type RevisionPart, type StoredEvent } from './history-records.js';
-import { RevisionParts } from './revision-parts.js';
+import { RevisionPartReader } from './revision-parts.js';
 
 /** Returns the entry of a key as of `revision`. */
 export function* entryAt(model: StateModel, key: Uint8Array, revision: Revision): Steps<Entry | null> {
@@ -43,7 +43,7 @@ function* recordAt(model: StateModel, key: string, revision: Revision): Steps<Kv
       const [pair] = yield* nextPairs(reader, 1);
       const version = pair && decodeVersion(...opened(pair));
       if (version === undefined || revision >= version.superseded) continue;
-      const [record = null] = yield* completeAll(reader, generation, [[keyBytes(key), version.record]]);
+      const [record = null] = yield* loadValues(reader, generation, [[keyBytes(key), version.record]]);
       return record;
     }
     return null;
@@ -59,12 +59,12 @@ function* recordAt(model: StateModel, key: string, revision: Revision): Steps<Kv
 export function* pageForward(
   model: StateModel,
   query: HistoryQuery,
-  nearEvents = NEAR_EVENTS,
+  initialScanEvents = INITIAL_SCAN_EVENTS,
 ): Steps<HistoryPage> {
-  const oldest = (): Revision => model.compactRevisionOf(textRangeOf(query)) + 1;
+  const oldest = (): Revision => model.compactRevisionOf(keyStringRangeOf(query)) + 1;
   for (;;) {
     const start = query.start.revision === 0 ? { revision: oldest(), index: 0 } : query.start;
-    const page = yield* new PageForward(model, query, start).read(nearEvents);
+    const page = yield* new ForwardHistoryPage(model, query, start).read(initialScanEvents);
     if (page !== null) return page;
     if (query.start.revision > 0) throw compacted(start.revision, oldest());
   }
@@ -74,7 +74,7 @@ export function* pageForward(
  * Scans the next revisions sequentially. If too few of them changed the range, the revisions that did are looked up
  * from its keys, and only those are read (changes-of-range.ts).
  */
-class PageForward extends HistoryLines {
+class ForwardHistoryPage extends HistoryPageBuilder {
   constructor(
     model: StateModel,
     query: HistoryQuery,
@@ -85,10 +85,10 @@ class PageForward extends HistoryLines {
   }
 
   /** Returns null if the start is compacted, which may have happened since the read began. */
-  *read(nearEvents: number): Steps<HistoryPage | null> {
+  *read(initialScanEvents: number): Steps<HistoryPage | null> {
     const start = this.position.revision;
     try {
-      if (start > this.compactRevision) yield* this.fill(nearEvents);
+      if (start > this.compactRevision) yield* this.fill(initialScanEvents);
     } catch (error) {
       // If the history was compacted during the read, that explains anything missing.
       if (start > this.compactRevision) throw error;
@@ -97,11 +97,12 @@ class PageForward extends HistoryLines {
     return this.page(this.isAtEnd ? null : this.position);
   }
 
-  private *fill(nearEvents: number): Steps {
-    yield* this.readOn(nearEvents);
+  private *fill(initialScanEvents: number): Steps {
+    yield* this.readSequentially(initialScanEvents);
     if (this.isFull || this.isAtEnd) return;
     const changes = yield* changesOf(this.model, this.query, this.revision + 1);
-    if (changes === null || changes.since > this.position.revision) yield* this.readOn(FAR_EVENTS);
+    if (changes === null || changes.since > this.position.revision)
+      yield* this.readSequentially(FALLBACK_SCAN_EVENTS);
     else yield* this.readChanges(changes.revisions.toReversed());
   }
 
@@ -110,7 +111,7 @@ class PageForward extends HistoryLines {
   }
 
   /** Scans up to about this many events sequentially. */
-  private *readOn(eventsMax: number): Steps {
+  private *readSequentially(eventsMax: number): Steps {
     let left = eventsMax;
     yield* this.parts().read((part) => {
       left -= part.events.length;
@@ -136,8 +137,8 @@ class PageForward extends HistoryLines {
     }
   }
 
-  private parts(): RevisionParts {
-    return new RevisionParts(this.model, this.position.revision, this.position.index);
+  private parts(): RevisionPartReader {
+    return new RevisionPartReader(this.model, this.position.revision, this.position.index);
   }
 
   /**

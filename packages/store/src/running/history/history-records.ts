@@ -50,14 +50,14 @@ export interface StoredEvent {
 }
 
 /** All changes of one revision. */
-export interface RevisionDone {
+export interface CommittedRevision {
   readonly revision: number;
   readonly note: RevisionNote;
   readonly events: readonly StoredEvent[];
 }
 
 /** A consecutive part of one revision's changes. */
-export interface RevisionPart extends RevisionDone {
+export interface RevisionPart extends CommittedRevision {
   /** The index of the part's first event within the revision. */
   readonly index: number;
   /** True if another part follows. */

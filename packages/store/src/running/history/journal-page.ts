@@ -15,13 +15,13 @@ import {
 import type { Steps } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
 import { PLAIN_SCAN } from '../state/key-range.js';
-import { RevisionParts } from './revision-parts.js';
+import { RevisionPartReader } from './revision-parts.js';
 import { scanState } from './scan.js';
 
 /** Scanning across this many revisions is cheaper than seeking to the next one. */
-const NEAR = 256;
+const SEEK_THRESHOLD_REVISIONS = 256;
 
-interface Found extends ScanPage {
+interface JournalScanPage extends ScanPage {
   readonly numbered: readonly { readonly index: number; readonly entry: Entry }[];
 }
 
@@ -70,7 +70,7 @@ function endOf(last: number): string {
 }
 
 /** Finds entries, starting at a key. */
-function* find(model: StateModel, prefix: string, first: Uint8Array, limit: number): Steps<Found> {
+function* find(model: StateModel, prefix: string, first: Uint8Array, limit: number): Steps<JournalScanPage> {
   for (let from = first; ; ) {
     const page = yield* scanState(model, {
       ...PLAIN_SCAN,
@@ -99,13 +99,13 @@ function* notesOf(
   for (const [at, first] of revisions.entries()) {
     if (at < wanted) continue;
     wanted = at;
-    yield* new RevisionParts(model, first).read(({ revision, note }) => {
+    yield* new RevisionPartReader(model, first).read(({ revision, note }) => {
       while (next() < revision) wanted += 1;
       if (next() === revision) {
         notes.set(revision, note);
         wanted += 1;
       }
-      return next() - Math.max(revision, first) < NEAR;
+      return next() - Math.max(revision, first) < SEEK_THRESHOLD_REVISIONS;
     });
   }
   return notes;

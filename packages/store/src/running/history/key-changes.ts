@@ -6,14 +6,14 @@
  * leaves in memory. Neither is part of the replicated state, so a replica may not know: after a restart or a snapshot,
  * or if the revision is very large. It then says so, and never returns a part of the revision.
  */
-import { holdsPrograms, type Revision, type ScanRequest } from '@kvd/protocol';
+import { overlapsSystemKeys, type Revision, type ScanRequest } from '@kvd/protocol';
 import { keyBytes } from '../../bytes/bytes.js';
 import type { Steps } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
-import { isIn, textRangeOf } from '../state/key-range.js';
+import { isIn, keyStringRangeOf } from '../state/key-range.js';
 import { EVENTS_MAX } from './compacted-revision.js';
 import type { RevisionPart, StoredEvent } from './history-records.js';
-import { RevisionParts } from './revision-parts.js';
+import { RevisionPartReader } from './revision-parts.js';
 
 export interface KeyChange {
   readonly type: 'put' | 'delete';
@@ -29,7 +29,7 @@ export interface KeyChangesQuery extends Pick<ScanRequest, 'from' | 'to'> {
 /** What a revision did to the keys of a range, in the original order. Null: this replica does not know all of it. */
 export function* keyChangesAt(model: StateModel, query: KeyChangesQuery): Steps<readonly KeyChange[] | null> {
   const { revision } = query;
-  const range = textRangeOf(query);
+  const range = keyStringRangeOf(query);
   const events: StoredEvent[] = [];
   let isComplete = false;
   // Returns whether to read on. Parts may be repeated; one that does not follow the events so far is skipped.
@@ -41,9 +41,9 @@ export function* keyChangesAt(model: StateModel, query: KeyChangesQuery): Steps<
     return part.revision <= revision && !isComplete && events.length <= EVENTS_MAX;
   };
   if (model.compactedRevision.partsOf(revision).every(take))
-    yield* new RevisionParts(model, revision, events.length).read(take);
+    yield* new RevisionPartReader(model, revision, events.length).read(take);
   // The events of system keys may have been removed from the record earlier, which leaves no trace in it.
-  const mayLackSome = holdsPrograms(range) && model.mayLack(revision);
+  const mayLackSome = overlapsSystemKeys(range) && model.mayLack(revision);
   if (!isComplete || events.length > EVENTS_MAX || mayLackSome) return null;
   return events
     .filter(({ key }) => isIn(key, range))

@@ -10,7 +10,7 @@ import type { Steps } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
 import { PLAIN_SCAN } from '../state/key-range.js';
 import { hashA, hashB } from '../state/kv-record.js';
-import type { Found } from './scan-stream.js';
+import type { ScanItems } from './scan-stream.js';
 import { findRecords } from './scan.js';
 
 export interface KeysHashQuery {
@@ -30,15 +30,18 @@ export interface KeysHash {
 const ALL = { from: '', to: '' };
 
 /** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read; also disk errors */
-export function* hashKeys(model: StateModel, { revision: asked, isWanted }: KeysHashQuery): Steps<KeysHash> {
-  const revision = asked ?? model.revision;
+export function* hashKeys(
+  model: StateModel,
+  { revision: requested, isWanted }: KeysHashQuery,
+): Steps<KeysHash> {
+  const revision = requested ?? model.revision;
   model.checkRevision(revision, ALL);
   const known = revision === model.revision ? model.space.hash : model.space.hashes.at(revision);
   const hash = known ?? new Hash64();
   for (let from: string | null = ''; known === undefined && revision > 0 && from !== null; ) {
     if (!isWanted()) throw new KvdError('KVD_TIMEOUT', 'the hash was not ready in time');
     const request: ScanRequest = { ...PLAIN_SCAN, from: keyBytes(from), keysOnly: true, countOnly: true };
-    const { items, end }: Found = yield* model.asOf(revision, ALL, findRecords(model, request, revision));
+    const { items, end }: ScanItems = yield* model.asOf(revision, ALL, findRecords(model, request, revision));
     for (const [key, record] of items)
       if (end === null || key < end) hash.addHalves(hashA(record), hashB(record));
     from = end;

@@ -1,23 +1,23 @@
 /** Finds the last revision at or before a given time. */
 import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
-import type { Moment } from '@kvd/replica';
+import type { ClockReading } from '@kvd/replica';
 import { asPromise } from '../../as-promise.js';
 import { run } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
-import type { Stamp } from '../time/reckoning.js';
-import { searchByTime, timeText, uncertainText } from '../time/time-search.js';
-import { RevisionParts } from './revision-parts.js';
+import type { ClockStamp } from '../time/time-index.js';
+import { searchByTime, timeText, ambiguousTimeMessage } from '../time/time-search.js';
+import { RevisionPartReader } from './revision-parts.js';
 
 /** The first pass samples the revisions: at most `SAMPLES_MAX` samples, at least `SAMPLED_MIN` revisions apart. */
 const SAMPLES_MAX = 128;
 const SAMPLED_MIN = 512;
 /** How far ahead the client's clock may be. */
-const AHEAD_MS = 60_000;
+const CLOCK_SKEW_MAX_MS = 60_000;
 
 /** The result that accompanies an error, and the result for a time before the cluster's first change. */
 export const NO_REVISION: RevisionAt = { type: 'revision-at', revision: 0, madeMs: 0 };
 
-interface RevisionStamp extends Stamp {
+interface RevisionStamp extends ClockStamp {
   readonly revision: Revision;
 }
 
@@ -29,25 +29,25 @@ interface RevisionStamp extends Stamp {
 export async function revisionAt(
   model: StateModel,
   { atMs, nowMs }: Pick<RevisionAtRequest, 'atMs' | 'nowMs'>,
-  { clusterMs, wallMs }: Moment,
+  { clusterMs, wallMs }: ClockReading,
 ): Promise<RevisionAt> {
   const { store, compactRevision, revision: newest } = model;
   const present = { clusterMs, wallMs: nowMs || wallMs };
-  if (atMs > present.wallMs + AHEAD_MS)
+  if (atMs > present.wallMs + CLOCK_SKEW_MAX_MS)
     throw bad(`${timeText(atMs)} is in the future: now it is ${timeText(present.wallMs)}`);
   /** Reads the timestamps from a revision onward, until `take` returns false. */
   const read = (from: Revision, take: (stamp: RevisionStamp) => boolean): Promise<void> => {
-    const steps = new RevisionParts(model, from).read(
+    const steps = new RevisionPartReader(model, from).read(
       ({ revision, note }) =>
         revision < from || take({ revision, clusterMs: note.clusterMs ?? 0, wallMs: note.wallMs }),
     );
     return asPromise((done) => run(store, steps, done));
   };
-  const each = Math.max(SAMPLED_MIN, Math.ceil((newest - compactRevision) / SAMPLES_MAX));
-  const begin = (part: number): Revision => compactRevision + 1 + part * each;
+  const stride = Math.max(SAMPLED_MIN, Math.ceil((newest - compactRevision) / SAMPLES_MAX));
+  const begin = (part: number): Revision => compactRevision + 1 + part * stride;
   const { found, stamps, timesMs } = await searchByTime<RevisionStamp>(
     {
-      count: Math.ceil((newest - compactRevision) / each),
+      count: Math.ceil((newest - compactRevision) / stride),
       first: async (part) => {
         let first: RevisionStamp | undefined;
         await read(begin(part), (stamp) => {
@@ -83,7 +83,7 @@ export async function revisionAt(
       oldest && `: it begins with revision ${oldest.revision}, made ${timeText(timesMs[0] ?? 0)}`;
     throw new KvdError('KVD_COMPACTED', `the history does not go back to ${timeText(atMs)}${begins ?? ''}`);
   }
-  if (found.length > 1) throw bad(uncertainText(atMs, choices));
+  if (found.length > 1) throw bad(ambiguousTimeMessage(atMs, choices));
   return { type: 'revision-at', ...choice };
 }
 

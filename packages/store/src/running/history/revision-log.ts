@@ -4,7 +4,7 @@
  * the garbage collector.
  */
 import type { Revision, RevisionNote } from '@kvd/protocol';
-import { Victims } from '../apply/victims.js';
+import { DeleteSet } from '../apply/delete-set.js';
 import {
   decodeRevisions,
   encodePart,
@@ -13,7 +13,7 @@ import {
   RECORD_BYTES_MAX,
   RECORD_EVENTS_MAX,
   recordBody,
-  type RevisionDone,
+  type CommittedRevision,
   revisionKey,
   type RevisionPart,
   type StoredEvent,
@@ -26,11 +26,11 @@ export class RevisionLog {
   count = 0;
   records: LoggedRecord[] = [];
   /** The last record, while it still has space. */
-  private growing: RevisionRecord | null = null;
+  private openRecord: RevisionRecord | null = null;
   private readonly scratch = new Scratch();
 
   /** Revisions must come in order, without gaps. */
-  add({ revision, note, events }: RevisionDone): void {
+  add({ revision, note, events }: CommittedRevision): void {
     this.count += 1;
     if (events.length === 0) {
       // The job dispatcher has undone all changes of the command. Readers would mistake a gap for corruption.
@@ -60,24 +60,24 @@ export class RevisionLog {
 
   /** Closes the last record. */
   end(): void {
-    this.growing?.end();
-    this.growing = null;
+    this.openRecord?.end();
+    this.openRecord = null;
   }
 
   /** Empties the log. */
   clear(): void {
     this.count = 0;
     this.records = [];
-    this.growing = null;
+    this.openRecord = null;
   }
 
   /** Returns the last record if it is not full, otherwise a new one. */
   private recordFor(revision: Revision, index: number): RevisionRecord {
-    if (this.growing !== null && !this.growing.isFull) return this.growing;
+    if (this.openRecord !== null && !this.openRecord.isFull) return this.openRecord;
     this.end();
-    this.growing = new RevisionRecord(revision, index, this.scratch);
-    this.records.push(this.growing);
-    return this.growing;
+    this.openRecord = new RevisionRecord(revision, index, this.scratch);
+    this.records.push(this.openRecord);
+    return this.openRecord;
   }
 }
 
@@ -173,8 +173,8 @@ class Scratch {
 export class EventList {
   readonly length: number;
 
-  constructor(private readonly parts: readonly (StoredEvent | Victims)[]) {
-    this.length = parts.reduce((sum, part) => sum + (part instanceof Victims ? part.length : 1), 0);
+  constructor(private readonly parts: readonly (StoredEvent | DeleteSet)[]) {
+    this.length = parts.reduce((sum, part) => sum + (part instanceof DeleteSet ? part.length : 1), 0);
   }
 
   /** Returns the event index at which each record ends. The limits are the same as for small revisions. */
@@ -192,7 +192,7 @@ export class EventList {
       bytes = 0;
     };
     for (const part of this.parts) {
-      if (part instanceof Victims) for (const key of part.keys) take(key);
+      if (part instanceof DeleteSet) for (const key of part.keys) take(key);
       else take(part.key);
     }
     return ends;
@@ -202,17 +202,17 @@ export class EventList {
     const events: StoredEvent[] = [];
     let first = 0;
     for (const part of this.parts) {
-      const length = part instanceof Victims ? part.length : 1;
+      const length = part instanceof DeleteSet ? part.length : 1;
       for (let i = Math.max(from, first); i < Math.min(to, first + length); i += 1)
-        events.push(part instanceof Victims ? deletionOf(part, i - first) : part);
+        events.push(part instanceof DeleteSet ? deletionOf(part, i - first) : part);
       first += length;
     }
     return events;
   }
 }
 
-function deletionOf(victims: Victims, i: number): StoredEvent {
-  return { kind: 'delete', key: victims.keys[i] as string, before: victims.revisionAt(i) };
+function deletionOf(deleteSet: DeleteSet, i: number): StoredEvent {
+  return { kind: 'delete', key: deleteSet.keys[i] as string, before: deleteSet.revisionAt(i) };
 }
 
 function largeRecords(revision: Revision, note: RevisionNote, events: EventList): LoggedRecord[] {

@@ -6,7 +6,7 @@ import type { HistoryPosition, Revision } from '@kvd/protocol';
 import type { Pair, RangeReader } from '../../database/ordered-store.js';
 import { nextPairs, type Steps } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
-import { isIn, type TextRange } from '../state/key-range.js';
+import { isIn, type KeyStringRange } from '../state/key-range.js';
 import { KIND_REVISION, kindRange, stateKey } from '../state/state-records.js';
 import { decodeRevisions, opened, revisionKey, type RevisionPart } from './history-records.js';
 
@@ -18,12 +18,12 @@ const DISK_PAGE = 128;
 const BACK_PAGE_MAX = 16;
 
 /** Returns false to stop. May throw. */
-type Visit = (part: RevisionPart) => boolean;
+type PartVisitor = (part: RevisionPart) => boolean;
 
 const partsIn = (pair: Pair): RevisionPart[] => decodeRevisions(...opened(pair));
 
 /** Reads forward from a position in the history. The first parts may precede the position. */
-export class RevisionParts {
+export class RevisionPartReader {
   /** Reads the last record that begins at or before the position. */
   private readonly first: RangeReader;
   private readonly rest: RangeReader;
@@ -41,7 +41,7 @@ export class RevisionParts {
   }
 
   /** May be called only once. */
-  *read(visit: Visit): Steps {
+  *read(visit: PartVisitor): Steps {
     try {
       let pairs = yield* nextPairs(this.first, 1);
       do {
@@ -64,7 +64,7 @@ export class RevisionParts {
 export function* readPartsBefore(
   { store, generation, space }: StateModel,
   before: HistoryPosition,
-  visit: Visit,
+  visit: PartVisitor,
 ): Steps<boolean> {
   const visitAll = (parts: readonly RevisionPart[]): boolean => parts.toReversed().every(visit);
   const memory = space.history.revisionsBefore(before);
@@ -87,7 +87,7 @@ export function* readPartsBefore(
 }
 
 /** A key that has changed after some revision. */
-export interface Changed {
+export interface ChangedKey {
   /** The revision of the version that the key had then, or 0 if it did not exist. */
   readonly before: Revision;
   /** The revision that superseded that version. */
@@ -101,12 +101,12 @@ export interface Changed {
  * identifies the version before it. Returns null if there were more than `changesMax` changes, counting all keys.
  */
 export function* changedSince(
-  parts: RevisionParts,
+  parts: RevisionPartReader,
   since: Revision,
-  range: TextRange,
+  range: KeyStringRange,
   changesMax: number,
-): Steps<ReadonlyMap<string, Changed> | null> {
-  const keys = new Map<string, Changed>();
+): Steps<ReadonlyMap<string, ChangedKey> | null> {
+  const keys = new Map<string, ChangedKey>();
   let changes = 0;
   yield* parts.read(({ revision, events }) => {
     if (revision <= since) return true;

@@ -8,10 +8,10 @@ import { MergedReader } from '../../database/merged-reader.js';
 import type { Pair, RangeReader } from '../../database/ordered-store.js';
 import { nextPairs, type Steps } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
-import { isIn, textRangeOf } from '../state/key-range.js';
+import { isIn, keyStringRangeOf } from '../state/key-range.js';
 import { isStub, type KvRecord, sizeOf } from '../state/kv-record.js';
 import { PREFIX_BYTES } from '../state/state-records.js';
-import { completeAll } from '../state/values-apart.js';
+import { loadValues } from '../state/out-of-line-values.js';
 import {
   decodeVersion,
   keyOfVersion,
@@ -20,7 +20,7 @@ import {
   revisionOfVersion,
   supersededBy,
 } from './history-records.js';
-import { type Changed, changedSince, RevisionParts } from './revision-parts.js';
+import { type ChangedKey, changedSince, RevisionPartReader } from './revision-parts.js';
 
 /** The maximum number of keys that one page of a count covers. */
 const COUNT_MAX = 50_000;
@@ -33,14 +33,14 @@ const READ_MAX = 50_000;
 const DISK_PAGE = 1025;
 const DISK_PAGE_MIN = 64;
 /** The read sizes when a filter (`sieve`) excludes records. Filtering is faster than the disk. */
-const SIEVED_MAX = 8192;
-const SIEVED_DISK_PAGE = 1024;
+const FILTERED_READ_MAX = 8192;
+const FILTERED_DISK_PAGE = 1024;
 
-export type Item = readonly [key: string, record: KvRecord];
+export type ScanItem = readonly [key: string, record: KvRecord];
 
-export interface Found {
+export interface ScanItems {
   /** The items, in any order. Some may be past `end`. */
-  readonly items: readonly Item[];
+  readonly items: readonly ScanItem[];
   /** Where the next page begins, or null if nothing is left. */
   readonly end: string | null;
   /** The number of records that a filter excluded. */
@@ -57,20 +57,20 @@ export interface ScanSource {
   /** Reads the next chunk. */
   readOn(): Steps;
   /** Returns the items before `end` with their values. */
-  finish(end: string | null): Steps<readonly Item[]>;
+  finish(end: string | null): Steps<readonly ScanItem[]>;
   close(): void;
 }
 
 /** Decodes a key-value pair from disk. The record is null if it is to be skipped. */
-export type Decode = (pair: Pair) => { readonly key: string; readonly record: KvRecord | null };
+export type PairDecoder = (pair: Pair) => { readonly key: string; readonly record: KvRecord | null };
 
-interface StreamParts {
+interface ScanStreamInputs {
   /** The in-memory records, in key order. A null record means that the key does not exist, even if it is on disk. */
   readonly overlay: readonly (readonly [string, KvRecord | null])[];
   readonly reader: RangeReader;
   /** The key at which `overlay` and `reader` end, if that is before the end of the range. Otherwise null. */
   readonly rangeEnd: string | null;
-  readonly decode: Decode;
+  readonly decode: PairDecoder;
   /** Returns false if the pair can be skipped without decoding it. If absent, no pair can. */
   readonly mayMatch?: ((pair: Pair) => boolean) | undefined;
   readonly generation: number;
@@ -84,7 +84,7 @@ export class ScanStream implements ScanSource {
   place: string | null = null;
   isDone = false;
   end: string | null = null;
-  private readonly items: Item[] = [];
+  private readonly items: ScanItem[] = [];
   private readonly countMax: number;
   /** Index of the next overlay entry. */
   private position = 0;
@@ -92,7 +92,7 @@ export class ScanStream implements ScanSource {
 
   constructor(
     private readonly request: ScanRequest,
-    private readonly parts: StreamParts,
+    private readonly parts: ScanStreamInputs,
   ) {
     this.countMax = pageCountMax(request);
   }
@@ -103,18 +103,18 @@ export class ScanStream implements ScanSource {
 
   *readOn(): Steps {
     const missing = this.countMax - this.items.length + 1;
-    const isSieved = this.parts.mayMatch !== undefined;
-    const wanted = isSieved ? SIEVED_DISK_PAGE : Math.min(DISK_PAGE, Math.max(DISK_PAGE_MIN, missing));
+    const isFiltered = this.parts.mayMatch !== undefined;
+    const wanted = isFiltered ? FILTERED_DISK_PAGE : Math.min(DISK_PAGE, Math.max(DISK_PAGE_MIN, missing));
     this.takeAll(yield* nextPairs(this.parts.reader, wanted));
   }
 
-  *finish(end: string | null): Steps<readonly Item[]> {
-    const isBefore = ([key]: Item): boolean => end === null || compareKeys(this.request, key, end) < 0;
+  *finish(end: string | null): Steps<readonly ScanItem[]> {
+    const isBefore = ([key]: ScanItem): boolean => end === null || compareKeys(this.request, key, end) < 0;
     const items = this.items.filter(isBefore);
     const { countOnly, keysOnly } = this.request;
     if (countOnly || keysOnly || !items.some(([, record]) => isStub(record))) return items;
     const records = items.map(([key, record]) => [keyBytes(key), record] as const);
-    const whole = yield* completeAll(this.parts.reader, this.parts.generation, records);
+    const whole = yield* loadValues(this.parts.reader, this.parts.generation, records);
     return items.map(([key], i) => [key, whole[i] as KvRecord]);
   }
 
@@ -139,7 +139,7 @@ export class ScanStream implements ScanSource {
     this.read += 1;
     // A page ends between two keys, never between two versions of one key. Otherwise the next page would begin where
     // this one did.
-    const readMax = this.parts.mayMatch === undefined ? READ_MAX : SIEVED_MAX;
+    const readMax = this.parts.mayMatch === undefined ? READ_MAX : FILTERED_READ_MAX;
     if (this.read > readMax && key !== this.place) return this.stopAt(key);
     this.place = key;
     return this.takeOrSkip(key, record);
@@ -211,11 +211,11 @@ const CHANGES_MAX = 4096;
 
 export class PastVersions implements ScanSource {
   private readonly versions: ScanStream;
-  private readonly changes: RevisionParts;
+  private readonly changes: RevisionPartReader;
   private readonly patience: number;
   private hasTriedChanges = false;
   /** The result of the second strategy, if there were few enough changes. */
-  private short: Found | null = null;
+  private short: ScanItems | null = null;
 
   constructor(
     private readonly model: StateModel,
@@ -223,22 +223,22 @@ export class PastVersions implements ScanSource {
     private readonly revision: Revision,
   ) {
     const { store, generation, spans, space, revision: present } = model;
-    const range = textRangeOf(request);
+    const range = keyStringRangeOf(request);
     const { reverse } = request;
     const memory = new Map<string, KvRecord>();
     for (const [key, { record }] of space.history.versionsAt(revision, (key) => isIn(key, range)))
       memory.set(key, record);
     const ranges = spans.rangesOf(generation, range, revision, present);
     const readers = ranges.map(({ gte, lt }) => store.range({ gte, lt, reverse }));
-    const reader = new MergedReader(readers, placeOf, reverse);
-    const decode: Decode = (pair) => {
+    const reader = new MergedReader(readers, sortKeyOf, reverse);
+    const decode: PairDecoder = (pair) => {
       const [logical, body] = opened(pair);
       const valid = revisionOfVersion(logical) <= revision && revision < supersededBy(body);
       return { key: keyOfVersion(logical), record: valid ? decodeVersion(logical, body).record : null };
     };
     const overlay = [...memory].sort(([a], [b]) => compareKeys(request, a, b));
     this.versions = new ScanStream(request, { overlay, reader, rangeEnd: null, decode, generation });
-    this.changes = new RevisionParts(model, revision + 1);
+    this.changes = new RevisionPartReader(model, revision + 1);
     this.patience = Math.max(READS_MIN, present - revision);
   }
 
@@ -258,11 +258,16 @@ export class PastVersions implements ScanSource {
     yield* this.versions.readOn();
     if (this.isDone || this.hasTriedChanges || this.versions.read <= this.patience) return;
     this.hasTriedChanges = true;
-    const changed = yield* changedSince(this.changes, this.revision, textRangeOf(this.request), CHANGES_MAX);
+    const changed = yield* changedSince(
+      this.changes,
+      this.revision,
+      keyStringRangeOf(this.request),
+      CHANGES_MAX,
+    );
     this.short = changed && this.first(changed);
   }
 
-  *finish(end: string | null): Steps<readonly Item[]> {
+  *finish(end: string | null): Steps<readonly ScanItem[]> {
     return this.short?.items ?? (yield* this.versions.finish(end));
   }
 
@@ -272,10 +277,10 @@ export class PastVersions implements ScanSource {
   }
 
   /** The first of the changed keys, as many as fit into a page. */
-  private first(changed: ReadonlyMap<string, Changed>): Found {
+  private first(changed: ReadonlyMap<string, ChangedKey>): ScanItems {
     const { request } = this;
     const { space, spans, onDisk } = this.model;
-    const items: Item[] = [];
+    const items: ScanItem[] = [];
     let bytes = 0;
     for (const [key, { before, by }] of [...changed].sort(([a], [b]) => compareKeys(request, a, b))) {
       if (before === 0) continue;
@@ -290,7 +295,7 @@ export class PastVersions implements ScanSource {
 }
 
 /** The part of the disk key by which versions of all spans are sorted: key and revision. */
-function placeOf([diskKey]: Pair): Buffer {
+function sortKeyOf([diskKey]: Pair): Buffer {
   const logical = diskKey.subarray(PREFIX_BYTES);
   return logical.subarray(orderOffset(logical));
 }

@@ -9,26 +9,26 @@ import {
   type Revision,
   type ScanPage,
   type ScanRequest,
-  type Sieve,
+  type ScanPrefilter,
 } from '@kvd/protocol';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
-import type { Counted, Pair, RangeReader } from '../../database/ordered-store.js';
+import type { KeyCount, Pair, RangeReader } from '../../database/ordered-store.js';
 import { getMany, later, type Steps, wait } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
-import { areIn } from '../apply/victims.js';
-import { diskRange, type TextRange, textRangeOf } from '../state/key-range.js';
+import { isDeletedIn } from '../apply/delete-set.js';
+import { diskRange, type KeyStringRange, keyStringRangeOf } from '../state/key-range.js';
 import { entryOf, modRevisionOf, valueStart } from '../state/kv-record.js';
-import { overlayPage, type OverlayPage, reaches } from '../state/overlay.js';
+import { overlayPage, type OverlayPage, mayOverlapRange } from '../state/overlay.js';
 import { checkedPair } from '../state/state-loader.js';
-import { generationPrefix, kvKey, USER_KEY, userKey } from '../state/state-records.js';
+import { generationPrefix, kvKey, USER_KEY_OFFSET, userKey } from '../state/state-records.js';
 import type { Layer } from '../state/write-back.js';
-import { changedSince, RevisionParts } from './revision-parts.js';
+import { changedSince, RevisionPartReader } from './revision-parts.js';
 import {
   bytesOf,
   compareKeys,
-  type Decode,
-  type Found,
-  type Item,
+  type PairDecoder,
+  type ScanItems,
+  type ScanItem,
   pageCountMax,
   PastVersions,
   type ScanSource,
@@ -38,13 +38,13 @@ import {
 /** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read; also disk errors */
 export function scanState(model: StateModel, request: ScanRequest, countedKeys?: number): Steps<ScanPage> {
   const page = scanPage(model, request, countedKeys);
-  return request.revision === 0 ? page : model.asOf(request.revision, textRangeOf(request), page);
+  return request.revision === 0 ? page : model.asOf(request.revision, keyStringRangeOf(request), page);
 }
 
 function* scanPage(model: StateModel, request: ScanRequest, countedKeys?: number): Steps<ScanPage> {
   const revision = request.revision || model.revision;
   const counted = isCount(request, model.space.writeBack.layers())
-    ? yield* countPage(model, textRangeOf(request), revision, countedKeys)
+    ? yield* countPage(model, keyStringRangeOf(request), revision, countedKeys)
     : null;
   if (counted === null) return pageOf(yield* findRecords(model, request, revision), request, revision);
   const { count, next } = counted;
@@ -52,21 +52,21 @@ function* scanPage(model: StateModel, request: ScanRequest, countedKeys?: number
 }
 
 /** Finds the records of the next keys as of `revision`, which must be readable. */
-export function* findRecords(model: StateModel, request: ScanRequest, revision: Revision): Steps<Found> {
+export function* findRecords(model: StateModel, request: ScanRequest, revision: Revision): Steps<ScanItems> {
   const present = presentStream(model, request, revision);
   const sources: ScanSource[] = [present];
   try {
     if (revision < model.revision) sources.push(new PastVersions(model, request, revision));
     let end: string | null = null;
     for (
-      let next: ScanSource | undefined = hindmost(sources, end, request);
+      let next: ScanSource | undefined = furthestBehind(sources, end, request);
       next !== undefined;
-      next = hindmost(sources, end, request)
+      next = furthestBehind(sources, end, request)
     ) {
       yield* next.readOn();
       end = firstEnd(sources, request);
     }
-    let items: Item[] = [];
+    let items: ScanItem[] = [];
     for (const source of sources) items = items.concat(yield* source.finish(end));
     return { items, end, leftOut: request.sieve === undefined ? 0 : present.leftOut };
   } finally {
@@ -77,7 +77,7 @@ export function* findRecords(model: StateModel, request: ScanRequest, revision: 
 /**
  * Returns the source that is furthest behind, which is read next, or undefined when the page is complete up to `end`.
  */
-function hindmost(
+function furthestBehind(
   sources: readonly ScanSource[],
   end: string | null,
   request: ScanRequest,
@@ -105,12 +105,12 @@ function presentStream(
   request: ScanRequest,
   revision: Revision,
 ): ScanStream {
-  const range = textRangeOf(request);
+  const range = keyStringRangeOf(request);
   const { reverse, sieve } = request;
-  const isOldEnough = (record: Item[1]): boolean => modRevisionOf(record) <= revision;
+  const isOldEnough = (record: ScanItem[1]): boolean => modRevisionOf(record) <= revision;
   const max = pageCountMax(request);
-  const inMemory = (key: string, record: Item[1]): boolean =>
-    isOldEnough(record) && (sieve === undefined || mayHold(sieve, keyBytes(key), 0, record));
+  const inMemory = (key: string, record: ScanItem[1]): boolean =>
+    isOldEnough(record) && (sieve === undefined || mayMatchFilter(sieve, keyBytes(key), 0, record));
   const {
     changed: overlay,
     deleted,
@@ -118,15 +118,15 @@ function presentStream(
   } = overlayPage(range, space.writeBack.layers(), reverse, max, inMemory);
   const read = rangeEnd === null ? {} : reverse ? { from: `${rangeEnd}\0` } : { to: rangeEnd };
   const reader = store.range({ ...diskRange(generation, { ...range, ...read }), reverse });
-  const decode: Decode = (pair) => {
+  const decode: PairDecoder = (pair) => {
     const { key: bytes, record } = checkedPair(pair);
     const key = keyText(bytes);
-    return { key, record: isOldEnough(record) && !areIn(deleted, key) ? record : null };
+    return { key, record: isOldEnough(record) && !isDeletedIn(deleted, key) ? record : null };
   };
   const mayMatch =
     sieve === undefined
       ? undefined
-      : ([diskKey, record]: Pair): boolean => mayHold(sieve, diskKey, USER_KEY, record);
+      : ([diskKey, record]: Pair): boolean => mayMatchFilter(sieve, diskKey, USER_KEY_OFFSET, record);
   return new ScanStream(request, { overlay, reader, rangeEnd, decode, mayMatch, generation });
 }
 
@@ -134,14 +134,19 @@ function presentStream(
  * Matches the filter against a record before it is decoded. Only a match is decoded and checked for corruption. The
  * user key begins at `start`.
  */
-function mayHold({ inKeys, inValues, finds }: Sieve, key: Buffer, start: number, record: Buffer): boolean {
+function mayMatchFilter(
+  { inKeys, inValues, finds }: ScanPrefilter,
+  key: Buffer,
+  start: number,
+  record: Buffer,
+): boolean {
   if (inKeys && finds(key, start)) return true;
   const valueAt = inValues ? valueStart(record) : undefined;
   return valueAt === null || (valueAt !== undefined && finds(record, valueAt));
 }
 
 /** Merges the items before `end`, as many as fit into a page. */
-function pageOf({ items, end, leftOut = 0 }: Found, request: ScanRequest, revision: Revision): ScanPage {
+function pageOf({ items, end, leftOut = 0 }: ScanItems, request: ScanRequest, revision: Revision): ScanPage {
   const sorted = items.toSorted(([a], [b]) => compareKeys(request, a, b));
   let next = end;
   const entries: Entry[] = [];
@@ -179,7 +184,7 @@ function pageBound(key: string, { reverse }: ScanRequest): Buffer {
 /** A page must not take longer than the time that a leader has to respond to a follower. */
 const PAGE_KEYS = 250_000;
 /** The number of keys counted in one event loop turn. */
-const TURN_KEYS = 8192;
+const KEYS_PER_STEP = 8192;
 /** The number of keys looked up in one event loop turn. */
 const LOOKUPS = 1024;
 /** With more than this many changes since the revision, the keys are scanned instead. */
@@ -195,14 +200,16 @@ interface CountedPage {
 function isCount(request: ScanRequest, layers: readonly Layer[]): boolean {
   const { countOnly, limit, reverse, sieve } = request;
   if (!countOnly || limit > 0 || reverse || sieve !== undefined) return false;
-  const range = textRangeOf(request);
-  return isEverything(range) || !layers.some((layer) => layer.deleted.some((keys) => reaches(keys, range)));
+  const range = keyStringRangeOf(request);
+  return (
+    isEverything(range) || !layers.some((layer) => layer.deleted.some((keys) => mayOverlapRange(keys, range)))
+  );
 }
 
 /** Counts as of `revision`, which must be readable. Returns null if too much has changed since then. */
 function* countPage(
   model: StateModel,
-  range: TextRange,
+  range: KeyStringRange,
   revision: Revision,
   countedKeys = PAGE_KEYS,
 ): Steps<CountedPage | null> {
@@ -217,7 +224,7 @@ function* countPage(
     const changed =
       revision === model.revision
         ? []
-        : yield* changedSince(new RevisionParts(model, revision + 1), revision, range, CHANGES_MAX);
+        : yield* changedSince(new RevisionPartReader(model, revision + 1), revision, range, CHANGES_MAX);
     if (changed === null) return null;
     if (reader === null) yield* later(store);
     const present = overlay && reader && (yield* countPresent(reader, generation, overlay, countedKeys));
@@ -241,7 +248,7 @@ function* countPresent(
   let count = 0;
   let last: Buffer | null;
   do {
-    const counted = yield* wait<Counted>((done) => reader.count(Math.min(TURN_KEYS, countedKeys), done));
+    const counted = yield* wait<KeyCount>((done) => reader.count(Math.min(KEYS_PER_STEP, countedKeys), done));
     count += counted.count;
     ({ last } = counted);
   } while (last !== null && count < countedKeys);
@@ -260,6 +267,6 @@ function* countPresent(
   return { count, next };
 }
 
-function isEverything({ from, to }: TextRange): boolean {
+function isEverything({ from, to }: KeyStringRange): boolean {
   return from === '' && to === '';
 }

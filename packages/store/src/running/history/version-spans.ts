@@ -15,7 +15,7 @@ import type { Revision } from '@kvd/protocol';
 import { unseal } from '../../bytes/sealed.js';
 import type { KeyRange } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
-import type { TextRange } from '../state/key-range.js';
+import type { KeyStringRange } from '../state/key-range.js';
 import type { KvRecord } from '../state/kv-record.js';
 import { stateKey } from '../state/state-records.js';
 import {
@@ -101,7 +101,7 @@ export class VersionSpans {
    */
   rangesOf(
     generation: number,
-    { from, to }: TextRange,
+    { from, to }: KeyStringRange,
     revision: Revision,
     present: Revision,
   ): readonly Pick<KeyRange, 'gte' | 'lt'>[] {

@@ -17,7 +17,7 @@ import {
   CONFIGURATIONS_KEY,
   entryKey,
   HEAD_KEY,
-  type Head,
+  type StoredLogHead,
   IDENTITY_KEY,
   keyNumber,
   MARKERS_END,
@@ -36,7 +36,7 @@ import { MarkerSeries } from './marker-series.js';
 
 export interface LoadedLog {
   readonly recovered: RecoveredLog;
-  readonly head: Head;
+  readonly head: StoredLogHead;
   readonly series: MarkerSeries;
 }
 
@@ -123,7 +123,10 @@ export function readHead(store: OrderedStore): ReturnType<typeof unsealHead> {
 }
 
 /** Returns a `damaged` error if the log ends before `acknowledged`, the number in the side file; otherwise null. */
-export function lostEnd({ recovered: { marker } }: LoadedLog, acknowledged: MarkerNumber): Error | null {
+export function lostTailError(
+  { recovered: { marker } }: LoadedLog,
+  acknowledged: MarkerNumber,
+): Error | null {
   return marker < acknowledged
     ? damaged(`marker ${acknowledged} was acknowledged, but the log ends with ${marker}`)
     : null;
@@ -139,7 +142,7 @@ export function checkedEntry(series: MarkerSeries, [key, record]: Pair): LogEntr
   return entry;
 }
 
-function freshHead(): Head {
+function freshHead(): StoredLogHead {
   return {
     promised: ZERO_BALLOT,
     chosenThrough: 0,
@@ -152,7 +155,7 @@ function freshHead(): Head {
 
 function readSeries(
   store: OrderedStore,
-  head: Head,
+  head: StoredLogHead,
   onMarker: (number: MarkerNumber, marker: Marker) => void,
   done: Done<MarkerSeries | null>,
 ): void {
@@ -166,7 +169,7 @@ function readSeries(
     series.add({ slots, identity: last.identity, configurations: last.configurations });
     onMarker(number, last);
   };
-  // Older markers were deleted, but under an earlier release LevelDB may have resurrected some (parted-versions.ts).
+  // Older markers were deleted, but under an earlier release LevelDB may have resurrected some (misordered-versions.ts).
   const range = { gte: markerKey(head.oldestMarker), lt: MARKERS_END };
   forEachPair(store.range(range), visit, (error) => {
     if (error !== null) return done(error, null);
@@ -179,7 +182,7 @@ function readSeries(
   });
 }
 
-function checkSeries(series: MarkerSeries, last: MarkerNumber, head: Head): void {
+function checkSeries(series: MarkerSeries, last: MarkerNumber, head: StoredLogHead): void {
   if (series.last !== last)
     throw damaged(`the head was written by marker ${last}, the last one is ${series.last}`);
   for (let slot = head.cutThrough + 1; slot <= head.chosenThrough; slot += 1) {
@@ -204,7 +207,7 @@ function readMeta(
 
 function readAccepted(
   store: OrderedStore,
-  head: Head,
+  head: StoredLogHead,
   series: MarkerSeries,
   done: Done<readonly LogEntry[]>,
 ): void {

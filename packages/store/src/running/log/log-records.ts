@@ -1,7 +1,7 @@
 /**
  * Keys and records of the log's database:
  *
- *     a          exists once there is a WAL file (ahead-file.ts)
+ *     a          exists once there is a WAL file (wal-file.ts)
  *     c          configurations
  *     e + slot   what was accepted in the slot
  *     h          the head: promised ballot, chosenThrough, cutThrough; written with every batch
@@ -20,7 +20,7 @@ import {
   encodeLogEntry,
 } from '@kvd/replica';
 import { numberKey, readU53 } from '../../bytes/bytes.js';
-import { grownRecord } from '../../bytes/grown-record.js';
+import { extendedRecord } from '../../bytes/extended-record.js';
 import { decodeBody, decodeRecord, nameOf, seal, unseal } from '../../bytes/sealed.js';
 import { damaged } from '../../errors.js';
 
@@ -38,11 +38,11 @@ export const MARKERS_END = Buffer.from('n');
 export const keyNumber = (key: Buffer): number => readU53(key, 1);
 
 /** More slots than one batch can write. A marker that lists more is corrupt. */
-const NAMED_MAX = 1_000_000;
+const MARKER_SLOTS_MAX = 1_000_000;
 /** An incarnation is 32 hex digits. */
 const INCARNATION_BYTES = 32;
 
-export interface Head {
+export interface StoredLogHead {
   readonly promised: Ballot;
   readonly chosenThrough: Slot;
   readonly cutThrough: Slot;
@@ -65,7 +65,7 @@ export interface Marker {
   readonly checksum: number;
 }
 
-const HEAD = grownRecord(
+const HEAD = extendedRecord(
   'head',
   {
     promised: ballotCodec,
@@ -85,7 +85,7 @@ const MARKER = record<Marker>('marker', {
   identity: bool('identity'),
   configurations: bool('configurations'),
   checksum: uint('checksum'),
-  slots: list('slots', NAMED_MAX, uint('slot')),
+  slots: list('slots', MARKER_SLOTS_MAX, uint('slot')),
 });
 
 const IDENTITY = record<Identity>('identity', {
@@ -93,11 +93,11 @@ const IDENTITY = record<Identity>('identity', {
   incarnation: str('incarnation', INCARNATION_BYTES),
 });
 
-export function sealHead(marker: MarkerNumber, head: Head): Buffer {
+export function sealHead(marker: MarkerNumber, head: StoredLogHead): Buffer {
   return seal(HEAD_KEY, marker, encodeAs(HEAD, head));
 }
 
-export function unsealHead(record: Buffer): { readonly marker: MarkerNumber; readonly head: Head } {
+export function unsealHead(record: Buffer): { readonly marker: MarkerNumber; readonly head: StoredLogHead } {
   const { marker, body } = unseal(HEAD_KEY, record);
   return { marker, head: decodeRecord(HEAD_KEY, body, HEAD) };
 }

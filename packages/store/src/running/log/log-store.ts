@@ -1,6 +1,6 @@
 /**
  * The acceptor's durable log: every promise and vote is written here before it is sent (ARCHITECTURE, "The log"). Each
- * write is atomic and synced (write-ahead.ts) and has a numbered marker. Only one write is in flight at a time. kvd
+ * write is atomic and synced (write-ahead-log.ts) and has a numbered marker. Only one write is in flight at a time. kvd
  * runs it on LevelDB, the simulator in memory.
  *
  * It must never acknowledge a write before the sync, never write after an error until it has been reloaded, and never
@@ -21,13 +21,13 @@ import { sealedCrc } from '../../bytes/sealed.js';
 import type { CompactableStore, Pair, StoreOp } from '../../database/ordered-store.js';
 import { Reclaimer } from '../../database/reclaimer.js';
 import { asStoreError, damaged, StoreError } from '../../errors.js';
-import type { AheadFile } from './ahead-file.js';
-import { checkedEntry, type LoadedLog, loadLog, lostEnd } from './log-loader.js';
+import type { WalFile } from './wal-file.js';
+import { checkedEntry, type LoadedLog, loadLog, lostTailError } from './log-loader.js';
 import {
   CONFIGURATIONS_KEY,
   entryKey,
   HEAD_KEY,
-  type Head,
+  type StoredLogHead,
   IDENTITY_KEY,
   keyNumber,
   markerKey,
@@ -41,13 +41,13 @@ import {
 } from './log-records.js';
 import type { MarkerSeries } from './marker-series.js';
 import type { SideFile } from './side-file.js';
-import { WriteAhead } from './write-ahead.js';
+import { WriteAheadLog } from './write-ahead-log.js';
 
-export interface LogParts {
+export interface LogStoreDependencies {
   readonly store: CompactableStore;
   readonly side: SideFile;
   /** The write-ahead log (WAL) file. Without it, every write goes to the database. */
-  readonly ahead?: AheadFile;
+  readonly ahead?: WalFile;
   /** Verifies the closed database as at startup. Called by a reload after a failed write. */
   readonly verify: (done: Done<void>) => void;
   /**
@@ -77,15 +77,15 @@ export class OrderedLogStore implements LogStore {
   recovered: RecoveredLog;
   /** State after the last successful write. */
   durable: DurableMark;
-  private readonly parts: LogParts;
-  private ahead: WriteAhead;
-  private head: Head;
+  private readonly parts: LogStoreDependencies;
+  private ahead: WriteAheadLog;
+  private head: StoredLogHead;
   private series: MarkerSeries;
   private configurations: readonly ConfigurationAt[];
   private poison: Error | null = null;
   private writing = false;
   /** Slots up to here may be gone, because a write in flight may truncate them. */
-  private cutFloor: Slot;
+  private truncationFloor: Slot;
   private afterWrite: (() => void)[] = [];
   /** Number of reads in flight, the callback for when they finish, and the reads that wait for a reload to finish. */
   private reads = 0;
@@ -94,17 +94,17 @@ export class OrderedLogStore implements LogStore {
   private afterReload: (() => void)[] = [];
   private readonly reclaimer: Reclaimer;
   /** Size of the log after its last compaction; 0 before the first one of this process. */
-  private settledBytes = 0;
+  private compactedBytes = 0;
 
-  constructor(parts: LogParts, loaded: LoadedLog) {
+  constructor(parts: LogStoreDependencies, loaded: LoadedLog) {
     this.parts = parts;
-    this.ahead = new WriteAhead(parts.store, parts.ahead);
+    this.ahead = new WriteAheadLog(parts.store, parts.ahead);
     this.recovered = loaded.recovered;
     this.durable = loaded.recovered;
     this.head = loaded.head;
     this.series = loaded.series;
     this.configurations = loaded.recovered.configurations;
-    this.cutFloor = loaded.head.cutThrough;
+    this.truncationFloor = loaded.head.cutThrough;
     this.reclaimer = new Reclaimer(parts.store);
   }
 
@@ -133,7 +133,7 @@ export class OrderedLogStore implements LogStore {
       const level = this.parts.noteLevel?.(levelIn(batch)) ?? 0;
       const { ops, head } = this.plan(batch);
       const marker = this.series.last;
-      const hasCut = head.cutThrough > this.head.cutThrough;
+      const truncates = head.cutThrough > this.head.cutThrough;
       const written = (error: Error | null): void => {
         if (error !== null) return fail(error);
         try {
@@ -146,12 +146,12 @@ export class OrderedLogStore implements LogStore {
         this.writeEnded();
         // LevelDB would not reclaim the space by itself: new slots have higher keys, so the old ones are never
         // compacted.
-        if (hasCut) this.reclaimRoom(head.cutThrough);
+        if (truncates) this.reclaimSpace(head.cutThrough);
         done(null, marker);
       };
       // A truncation goes straight to the database: its purpose is to free space, and readers do not look for deletions
       // in the WAL.
-      if (hasCut) this.ahead.endRound(marker, ops, level, written);
+      if (truncates) this.ahead.endRound(marker, ops, level, written);
       else this.ahead.write(marker, ops, level, written);
     } catch (error) {
       store.defer(() => fail(error));
@@ -174,7 +174,7 @@ export class OrderedLogStore implements LogStore {
 
   private readNow(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
     const { store } = this.parts;
-    if (fromSlot <= this.cutFloor || throughSlot < fromSlot) {
+    if (fromSlot <= this.truncationFloor || throughSlot < fromSlot) {
       store.defer(() => done(null, []));
       return;
     }
@@ -194,7 +194,7 @@ export class OrderedLogStore implements LogStore {
       return true;
     };
     /** Takes the next entries for as long as the WAL has them. They are newer than those in the database. */
-    const takeWaiting = (): boolean => {
+    const takeFromWal = (): boolean => {
       for (let slot = fromSlot + entries.length; slot <= throughSlot; slot += 1) {
         const op = waiting.get(keyText(entryKey(slot)));
         if (!op?.value) break;
@@ -203,12 +203,12 @@ export class OrderedLogStore implements LogStore {
       return true;
     };
     const takeStored = (pair: Pair): boolean =>
-      keyNumber(pair[0]) < fromSlot + entries.length || (take(pair) && takeWaiting());
+      keyNumber(pair[0]) < fromSlot + entries.length || (take(pair) && takeFromWal());
     const end = (error: Error | null): void => {
       reader.close();
       const next = fromSlot + entries.length;
       // LevelDB may end an iteration early at a damaged table, without an error.
-      const missing = error === null && !full && next <= mustHaveThrough && next > this.cutFloor;
+      const missing = error === null && !full && next <= mustHaveThrough && next > this.truncationFloor;
       const failure = missing ? damaged(`slot ${next} is chosen, but missing in the log`) : error;
       done(failure, failure === null ? entries : []);
     };
@@ -216,7 +216,7 @@ export class OrderedLogStore implements LogStore {
       reader.next(64, (error, pairs) => {
         if (error !== null) return end(error);
         try {
-          if (!takeWaiting() || pairs.length === 0 || !pairs.every(takeStored)) return end(null);
+          if (!takeFromWal() || pairs.length === 0 || !pairs.every(takeStored)) return end(null);
         } catch (thrown) {
           return end(asStoreError(thrown));
         }
@@ -227,10 +227,10 @@ export class OrderedLogStore implements LogStore {
   }
 
   reload(done: Done<RecoveredLog>): void {
-    this.whenQuiet(() => {
+    this.whenNotWriting(() => {
       this.writing = true;
       this.reloading = true;
-      this.whenRead(() => {
+      this.whenNotReading(() => {
         this.reopen((error, loaded) => {
           if (loaded !== null) this.adopt(loaded);
           else this.poison = error;
@@ -249,7 +249,7 @@ export class OrderedLogStore implements LogStore {
 
   close(done: Done<void>): void {
     this.reclaimer.stop();
-    this.whenQuiet(() => {
+    this.whenNotWriting(() => {
       this.poison ??= new StoreError('closed', 'the log is closed');
       this.parts.store.close((error) => {
         this.parts.side.close();
@@ -260,13 +260,13 @@ export class OrderedLogStore implements LogStore {
   }
 
   private adopt(loaded: LoadedLog): void {
-    this.ahead = new WriteAhead(this.parts.store, this.parts.ahead);
+    this.ahead = new WriteAheadLog(this.parts.store, this.parts.ahead);
     this.recovered = loaded.recovered;
     this.durable = loaded.recovered;
     this.head = loaded.head;
     this.series = loaded.series;
     this.configurations = loaded.recovered.configurations;
-    this.cutFloor = loaded.head.cutThrough;
+    this.truncationFloor = loaded.head.cutThrough;
     this.poison = null;
   }
 
@@ -283,7 +283,7 @@ export class OrderedLogStore implements LogStore {
       loadLog(store, (failure, loaded) => {
         if (loaded === null) return done(failure, null);
         try {
-          const lost = lostEnd(loaded, side.read());
+          const lost = lostTailError(loaded, side.read());
           if (lost !== null) throw lost;
         } catch (thrown) {
           return done(asStoreError(thrown), null);
@@ -296,7 +296,7 @@ export class OrderedLogStore implements LogStore {
   }
 
   /** The operations of a batch. Also adds its marker to the series. */
-  private plan(batch: Persist): { readonly ops: readonly StoreOp[]; readonly head: Head } {
+  private plan(batch: Persist): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead } {
     const number = this.series.last + 1;
     const cutThrough = Math.max(batch.cutThrough ?? 0, this.head.cutThrough);
     const ops: StoreOp[] = [];
@@ -326,7 +326,14 @@ export class OrderedLogStore implements LogStore {
     const chosenThrough = Math.max(batch.chosenThrough ?? 0, this.head.chosenThrough);
     const oldestMarker = this.series.oldest;
     const installedThrough = Math.max(batch.installedThrough ?? 0, this.head.installedThrough);
-    const head: Head = { promised, chosenThrough, cutThrough, lastSlot, oldestMarker, installedThrough };
+    const head: StoredLogHead = {
+      promised,
+      chosenThrough,
+      cutThrough,
+      lastSlot,
+      oldestMarker,
+      installedThrough,
+    };
     const marker = {
       promised,
       oldestMarker,
@@ -363,13 +370,13 @@ export class OrderedLogStore implements LogStore {
     return records;
   }
 
-  private reclaimRoom(cutThrough: Slot): void {
+  private reclaimSpace(cutThrough: Slot): void {
     const deadBytesMax = this.parts.deadBytesMax ?? DEAD_BYTES_MAX;
     this.reclaimer.reclaim(
       { gte: entryKey(0), lt: entryKey(cutThrough + 1) },
-      (bytes) => bytes >= deadBytesMax + this.settledBytes * GROWTH,
+      (bytes) => bytes >= deadBytesMax + this.compactedBytes * GROWTH,
       (bytesLeft) => {
-        this.settledBytes = bytesLeft ?? this.settledBytes;
+        this.compactedBytes = bytesLeft ?? this.compactedBytes;
       },
     );
   }
@@ -381,7 +388,7 @@ export class OrderedLogStore implements LogStore {
       ops.push({ key: entryKey(slot), value: null });
       this.series.cut(slot);
     }
-    this.cutFloor = cutThrough;
+    this.truncationFloor = cutThrough;
   }
 
   /** True if the record prevents the oldest markers from being deleted. */
@@ -389,13 +396,13 @@ export class OrderedLogStore implements LogStore {
     return owner !== 0 && owner === this.series.oldest && number - owner > META_AGE_MAX;
   }
 
-  private whenQuiet(task: () => void): void {
+  private whenNotWriting(task: () => void): void {
     if (this.writing) this.afterWrite.push(task);
     else this.parts.store.defer(task);
   }
 
   /** Runs `task` when no read is in flight. */
-  private whenRead(task: () => void): void {
+  private whenNotReading(task: () => void): void {
     if (this.reads === 0) task();
     else this.afterReads = task;
   }

@@ -9,7 +9,7 @@ import { closeSync, openSync, writeSync } from 'node:fs';
 import { crc32 } from 'node:zlib';
 import { readU53, U53_BYTES, writeU53 } from '../../bytes/bytes.js';
 import { damaged } from '../../errors.js';
-import { readFully, steadily } from '../../readable.js';
+import { readFully, withReadRetries } from '../../read-retry.js';
 
 const SECTOR_BYTES = 512;
 const SIDE_FILE_BYTES = 2 * SECTOR_BYTES;
@@ -53,7 +53,7 @@ export class DiskSideFile implements SideFile {
 
   read(): number {
     const bytes = Buffer.alloc(SIDE_FILE_BYTES);
-    steadily('the side file', () => readFully(this.fd, bytes, 0));
+    withReadRetries('the side file', () => readFully(this.fd, bytes, 0));
     return decodeSide(bytes);
   }
 

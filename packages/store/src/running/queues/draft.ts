@@ -12,7 +12,7 @@ import {
 import type { QueueIndex } from './queue-index.js';
 import type { QueueTable } from './queue-table.js';
 
-export class Draft {
+export class RevisionDraft {
   /** The queues that the changes touch. */
   readonly queues = new Set<QueueIndex>();
   private readonly changes = new Map<string, Change>();

@@ -3,7 +3,7 @@
  * load` does), a position after all other jobs of the same priority. Returns an error if no position is free.
  */
 import { journalDigits } from '@kvd/protocol';
-import type { NewNumbers } from '../apply/journals.js';
+import type { SequenceAllocator } from '../apply/journals.js';
 import type { QueueIndex } from './queue-index.js';
 import { prefixOf } from './queue-keys.js';
 
@@ -12,8 +12,8 @@ const DIGITS = journalDigits(0).length;
 export function freeOrder(
   queue: QueueIndex,
   order: string,
-  numbers: NewNumbers,
-): string | Exclude<ReturnType<NewNumbers['next']>, number> {
+  numbers: SequenceAllocator,
+): string | Exclude<ReturnType<SequenceAllocator['next']>, number> {
   if (queue.isFree(order)) return order;
   const rank = order.slice(0, -DIGITS);
   const prefix = Buffer.from(prefixOf(queue.name), 'latin1').toString();

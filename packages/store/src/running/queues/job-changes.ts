@@ -1,10 +1,10 @@
 /** Job state transitions: computes how transaction operations change the keys of a job (JOBS.md, "Keys"). Pure. */
-import { type Enqueue, jobPlace, type MoveJob, STRICT_QUEUES_LEVEL } from '@kvd/protocol';
+import { type Enqueue, jobPositionKey, type MoveJob, STRICT_QUEUES_LEVEL } from '@kvd/protocol';
 import type { JobLocation } from './queue-index.js';
 import { asText } from './queue-keys.js';
 
 /** A result is retained for at least this long, even if the job id becomes reusable immediately. */
-const RESULT_MS = 60_000;
+const RESULT_RETENTION_MIN_MS = 60_000;
 
 /**
  * Returns the fields that follow the data in a job's record. A null `addedMs` is omitted, because members on a lower
@@ -40,7 +40,7 @@ export function changesOfMove(
 ): readonly KeyChange[] {
   const id = asText(name);
   const left: KeyChange = [key, null];
-  const waits = (dueMs: number): KeyChange => [jobPlace(order, dueMs), Buffer.from(name)];
+  const waits = (dueMs: number): KeyChange => [jobPositionKey(order, dueMs), Buffer.from(name)];
   const dueMs = delayMs === 0 ? 0 : wallMs + delayMs;
   switch (to) {
     case 'waiting': {
@@ -60,7 +60,7 @@ export function changesOfMove(
     }
     case 'done': {
       if (value.length === 0 && keepMs === 0) return [left, [`job/${id}`, null]];
-      const untilMs = wallMs + Math.max(keepMs, RESULT_MS);
+      const untilMs = wallMs + Math.max(keepMs, RESULT_RETENTION_MIN_MS);
       const head = JSON.stringify({ untilMs, keepMs, endMs: wallMs, startMs }).slice(0, -1);
       const result = value.length === 0 ? '}' : ',"result":';
       const end = value.length === 0 ? '' : '}';
@@ -69,10 +69,14 @@ export function changesOfMove(
   }
 }
 
-const OF_WORK = /^kvd\/queue\/[^/]+\/(ready|later|running|failed|done|tries|error|notes|worker)\//;
-const OF_WORK_WHEN_STRICT = /^kvd\/queue\/[^/]+\/(step|started)\//;
+const WORKER_WRITTEN_KEYS =
+  /^kvd\/queue\/[^/]+\/(ready|later|running|failed|done|tries|error|notes|worker)\//;
+const WORKER_WRITTEN_KEYS_WHEN_STRICT = /^kvd\/queue\/[^/]+\/(step|started)\//;
 
 /** True for the keys that workers write while they process jobs. */
-export function isOfWork(key: string, level: number): boolean {
-  return OF_WORK.test(key) || (level >= STRICT_QUEUES_LEVEL && OF_WORK_WHEN_STRICT.test(key));
+export function isWorkerWrittenKey(key: string, level: number): boolean {
+  return (
+    WORKER_WRITTEN_KEYS.test(key) ||
+    (level >= STRICT_QUEUES_LEVEL && WORKER_WRITTEN_KEYS_WHEN_STRICT.test(key))
+  );
 }

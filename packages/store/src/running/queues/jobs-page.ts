@@ -5,7 +5,7 @@
  */
 import {
   JOB_PAGE_MAX,
-  JOB_ROOM_MAX,
+  WORKER_CONCURRENCY_MAX,
   type JobsPage,
   type JobsRequest,
   jsonMembers,
@@ -20,7 +20,7 @@ import { valueOf } from '../state/kv-record.js';
 import { notesForWorker } from './job-notes.js';
 import { type JobLocation, type QueueIndex, splitEntry, TIME_DIGITS } from './queue-index.js';
 import { asName, asText, isId, prefixOf } from './queue-keys.js';
-import { fieldsIn, wholeIn } from './records.js';
+import { fieldsIn, asNonNegativeInteger } from './records.js';
 import type { Worker } from './worker-pool.js';
 
 const EMPTY = Buffer.alloc(0);
@@ -73,7 +73,7 @@ function jobsOfWorker(worker: Worker, after: number, isTouched: boolean, reader:
   claims.sort(([a, claimOfA], [b, claimOfB]) => claimOfA - claimOfB || reader.compareOrder(a, b));
   const jobs: StoredJob[] = [];
   let bytes = 0;
-  for (const [id, claim] of claims.slice(0, JOB_ROOM_MAX)) {
+  for (const [id, claim] of claims.slice(0, WORKER_CONCURRENCY_MAX)) {
     const whole = claim > after && bytes <= PAGE_BYTES_MAX ? reader.read(id, 'with steps') : null;
     bytes += whole === null ? 0 : bytesOf(whole);
     const job = whole !== null && bytes <= PAGE_BYTES_MAX ? whole : reader.read(id, 'no contents');
@@ -131,7 +131,7 @@ class JobReader {
     const hasError = state !== 'failed' && this.queue.extras.of(id).hasError;
     const open = { startMs: 0, endMs: 0, result: EMPTY, error: hasError ? valueIn(`error/${id}`) : EMPTY };
     const ended = (start: unknown, end: unknown): Outcome => {
-      return { ...open, startMs: wholeIn(start) ?? 0, endMs: wholeIn(end) || 1 };
+      return { ...open, startMs: asNonNegativeInteger(start) ?? 0, endMs: asNonNegativeInteger(end) || 1 };
     };
     switch (state) {
       case 'waiting':

@@ -4,7 +4,7 @@ import { keyBytes, keyText } from '../../bytes/bytes.js';
 import { forEachPair, type OrderedStore } from '../../database/ordered-store.js';
 import { checkRecord } from '../state/kv-record.js';
 import { generationPrefix, kvKey, stateKey, userKey } from '../state/state-records.js';
-import { completed } from '../state/values-apart.js';
+import { completed } from '../state/out-of-line-values.js';
 import { QUEUES, queueKeyOf } from './queue-keys.js';
 import { QueueTable } from './queue-table.js';
 import { prefixEnd } from '@kvd/protocol';

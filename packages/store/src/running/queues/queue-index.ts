@@ -7,13 +7,13 @@
 import { type JobState, journalDigits, type QueueLimit } from '@kvd/protocol';
 import { keyText } from '../../bytes/bytes.js';
 import { type KvRecord, leaseOf, modRevisionOf, valueOf } from '../state/kv-record.js';
-import type { Begun } from './begin-limit.js';
+import type { JobStartMarks } from './rate-limit.js';
 import { JobExtrasIndex } from './job-extras.js';
 import { stepIn } from './queue-keys.js';
 import {
   type DoneRecord,
   isWaitingPosition,
-  parseBegun,
+  parseJobStartMarks,
   parseCount,
   parseCrashes,
   parseDone,
@@ -25,7 +25,7 @@ import {
   type RunningRecord,
   type ScheduleRecord,
 } from './records.js';
-import { SortedTexts } from './sorted-texts.js';
+import { SortedStringSet } from './sorted-string-set.js';
 import { WorkerPool } from './worker-pool.js';
 
 /** Where a job is. */
@@ -59,26 +59,26 @@ export function splitEntry(entry: string): readonly [position: string, id: strin
 
 export class QueueIndex {
   /** Entries `ORDER ID`; in `delayed` `TIME-ORDER ID`, and in `done` `UNTIL ID`. */
-  readonly lists: Readonly<Record<JobState, SortedTexts>> = {
-    waiting: new SortedTexts(),
-    delayed: new SortedTexts(),
-    running: new SortedTexts(),
-    failed: new SortedTexts(),
-    done: new SortedTexts(),
+  readonly lists: Readonly<Record<JobState, SortedStringSet>> = {
+    waiting: new SortedStringSet(),
+    delayed: new SortedStringSet(),
+    running: new SortedStringSet(),
+    failed: new SortedStringSet(),
+    done: new SortedStringSet(),
   };
   readonly extras = new JobExtrasIndex();
   readonly workers = new WorkerPool((id) => this.isIsolated(id));
   readonly schedules = new Map<string, ScheduleRecord>();
   /** Entries `TIME ID` for the schedules that have a next run. */
-  readonly nextRuns = new SortedTexts();
+  readonly nextRuns = new SortedStringSet();
   isPaused = false;
   limit: QueueLimit | null = null;
-  begun: Begun = [];
+  begun: JobStartMarks = [];
   private readonly running = new Map<string, RunningRecord & JobLocation>();
   private readonly failed = new Map<string, string>();
   private readonly done = new Map<string, DoneRecord>();
   /** The `ready` and `later` keys by job id. A job has only one, unless others were written by hand. */
-  private readonly waiting = new Map<string, string | SortedTexts>();
+  private readonly waiting = new Map<string, string | SortedStringSet>();
 
   constructor(readonly name: string) {}
 
@@ -146,7 +146,7 @@ export class QueueIndex {
     const waits = this.waiting.get(id) ?? [];
     return [
       ...this.extras.keysOf(id),
-      ...(waits instanceof SortedTexts ? waits.from('') : [waits].flat()),
+      ...(waits instanceof SortedStringSet ? waits.from('') : [waits].flat()),
       ...(this.running.has(id) ? [`running/${id}`] : []),
       ...(this.failed.has(id) ? [`failed/${id}`] : []),
     ];
@@ -203,7 +203,7 @@ export class QueueIndex {
         if (rest === '') this.limit = parsed(parseLimit);
         return;
       case 'begun':
-        if (rest === '') this.begun = parsed(parseBegun) ?? [];
+        if (rest === '') this.begun = parsed(parseJobStartMarks) ?? [];
     }
   }
 
@@ -223,7 +223,7 @@ export class QueueIndex {
   private addWaitingKey(id: string, key: string): void {
     const others = this.waiting.get(id);
     if (typeof others === 'object') others.add(key);
-    else this.waiting.set(id, others === undefined ? key : SortedTexts.of(others, key));
+    else this.waiting.set(id, others === undefined ? key : SortedStringSet.of(others, key));
   }
 
   private removeWaitingKey(id: string, key: string): void {

@@ -4,7 +4,7 @@
  */
 import { JOB_ID_BYTES_MAX, JOURNAL_NAME_BYTES_MAX } from '@kvd/protocol';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
-import type { Victims } from '../apply/victims.js';
+import type { DeleteSet } from '../apply/delete-set.js';
 
 /** All queues are below this prefix. */
 export const QUEUES = 'kvd/queue/';
@@ -38,7 +38,7 @@ export function prefixOf(name: string): string {
   return `${QUEUES}${name}/`;
 }
 
-export function containsQueueKeys(deleted: Victims): boolean {
+export function containsQueueKeys(deleted: DeleteSet): boolean {
   return deleted.keys[deleted.placeOf(QUEUES)]?.startsWith(QUEUES) === true;
 }
 

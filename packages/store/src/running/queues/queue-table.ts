@@ -1,7 +1,7 @@
 /** The indexes of all queues. The table is not persisted: load-queues.ts rebuilds it from the keys. */
 import { STRICT_QUEUES_LEVEL } from '@kvd/protocol';
 import { waitsFor } from '@kvd/replica';
-import type { Victims } from '../apply/victims.js';
+import type { DeleteSet } from '../apply/delete-set.js';
 import { type KvRecord, valueOf } from '../state/kv-record.js';
 import { QueueIndex } from './queue-index.js';
 import { asName, containsQueueKeys, prefixOf, type QueueKey, queueKeyOf } from './queue-keys.js';
@@ -9,7 +9,7 @@ import { QueueTimers } from './queue-timers.js';
 import { isAlias, isMalformed, STRICT_KINDS } from './records.js';
 
 /** A change to a key of one of these kinds can end a job. */
-const ENDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
+const JOB_END_KINDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
 
 export class QueueTable {
   readonly timers = new QueueTimers();
@@ -74,8 +74,8 @@ export class QueueTable {
   }
 
   /** Updates the indexes for a bulk deletion. */
-  noteVictims(victims: Victims): void {
-    if (containsQueueKeys(victims)) for (const key of victims.keys) this.note(key, null);
+  noteVictims(deleteSet: DeleteSet): void {
+    if (containsQueueKeys(deleteSet)) for (const key of deleteSet.keys) this.note(key, null);
   }
 
   private tell(queue: QueueIndex, { kind, rest }: QueueKey): void {
@@ -83,7 +83,7 @@ export class QueueTable {
     const worker = isOfWorker ? rest : kind === 'running' ? queue.workerOf(rest) : undefined;
     if (worker !== undefined)
       this.news?.add(waitsFor({ of: 'worker', queue: asName(queue.name), name: asName(worker) }));
-    else if (ENDS.has(kind))
+    else if (JOB_END_KINDS.has(kind))
       this.news?.add(waitsFor({ of: 'one', queue: asName(queue.name), name: asName(rest) }));
   }
 }

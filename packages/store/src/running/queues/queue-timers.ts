@@ -6,14 +6,14 @@
  * Rule: the cost of one round is bounded, and queues with little work never wait for those with a lot.
  * Why: a queue with 100,000 due jobs or a huge schedule must not delay any other queue.
  */
-import { journalDigits, TENDED_MAX } from '@kvd/protocol';
-import type { DueSchedule, Moment, QueuesToTend, ScheduleFilter } from '@kvd/replica';
+import { journalDigits, QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
+import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/replica';
 import { asBuffer } from '../../bytes/bytes.js';
 import { type KvRecord, valueLengthOf, valueOf } from '../state/kv-record.js';
-import { mayBegin } from './begin-limit.js';
+import { remainingJobStarts } from './rate-limit.js';
 import { type QueueIndex, splitEntry, TIME_DIGITS } from './queue-index.js';
 import { asName, isQueueName, isScheduleId, prefixOf } from './queue-keys.js';
-import type { SortedTexts } from './sorted-texts.js';
+import type { SortedStringSet } from './sorted-string-set.js';
 
 // Costs are estimates, in units of one job move.
 
@@ -27,7 +27,7 @@ const SCHEDULE_COST = 8;
 const BYTES_PER_UNIT = 1_024;
 
 /** The part of the key space that is used here. */
-interface Keys {
+interface KeyReader {
   lend(key: string): KvRecord | null;
   lookup(key: string): KvRecord | null;
 }
@@ -48,7 +48,7 @@ export class QueueTimers {
   }
 
   /** What the leader should propose now. Calling it moves the returned queues to the end of the round-robin order. */
-  nextRound(moment: Moment, keys: Keys, isWanted: ScheduleFilter): QueuesToTend {
+  nextRound(moment: ClockReading, keys: KeyReader, isWanted: ScheduleFilter): DueQueueWork {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
     this.changed.clear();
     const served: QueueIndex[] = [];
@@ -68,7 +68,7 @@ export class QueueTimers {
       served.push(queue);
       if (moves > 0) queues.push(asName(queue.name));
       schedules.push(...runs.schedules);
-      if (spent >= ROUND_COST_MAX || served.length === TENDED_MAX) break;
+      if (spent >= ROUND_COST_MAX || served.length === QUEUE_TIMERS_PER_COMMAND_MAX) break;
     }
     for (const queue of served) {
       this.dueMs.delete(queue);
@@ -81,17 +81,17 @@ export class QueueTimers {
 function earliestWorkMs(queue: QueueIndex): number {
   const { lists, nextRuns, workers } = queue;
   if (workers.gone.size > 0 || queue.nextAssignment !== undefined) return 0;
-  const timeOf = ({ first }: SortedTexts): number =>
+  const timeOf = ({ first }: SortedStringSet): number =>
     first === undefined ? Number.POSITIVE_INFINITY : Number(first.slice(0, TIME_DIGITS));
   return Math.min(timeOf(lists.delayed), timeOf(lists.done), timeOf(nextRuns));
 }
 
 /** Estimates how many jobs can be moved now. Stops counting once the queue is known to be heavy. */
-function dueMoves(queue: QueueIndex, { clusterMs, wallMs }: Moment): number {
+function dueMoves(queue: QueueIndex, { clusterMs, wallMs }: ClockReading): number {
   const { lists, workers, limit, begun } = queue;
   const end = journalDigits(wallMs + 1);
   let moves = workers.gone.size;
-  if (queue.nextAssignment !== undefined && mayBegin(limit, begun, clusterMs) > 0) moves += 1;
+  if (queue.nextAssignment !== undefined && remainingJobStarts(limit, begun, clusterMs) > 0) moves += 1;
   for (const list of [lists.delayed, lists.done])
     for (const entry of list.from('')) {
       if (entry >= end || moves > LIGHT_COST_MAX) break;
@@ -104,7 +104,7 @@ function dueMoves(queue: QueueIndex, { clusterMs, wallMs }: Moment): number {
 function dueRuns(
   queue: QueueIndex,
   wallMs: number,
-  keys: Keys,
+  keys: KeyReader,
   isWanted: ScheduleFilter,
 ): { readonly schedules: readonly DueSchedule[]; readonly cost: number } {
   const schedules: DueSchedule[] = [];
@@ -133,7 +133,7 @@ function dueRuns(
  * True if the queue's only work is a delayed job from release 0.3.0 and no newer worker is waiting for it. The job then
  * stays where that release left it, so that an upgrade alone changes no key.
  */
-function isLeftByOldRelease({ name, lists, workers }: QueueIndex, keys: Keys): boolean {
+function isLeftByOldRelease({ name, lists, workers }: QueueIndex, keys: KeyReader): boolean {
   const { first } = lists.delayed;
   if (first === undefined || workers.leastLoaded !== undefined || workers.gone.size + lists.done.size > 0)
     return false;

@@ -9,7 +9,7 @@ import {
   JOB_BACKOFF_MS,
   JOB_DELAY_MS_MAX,
   JOB_PRIORITY_MAX,
-  JOB_ROOM_MAX,
+  WORKER_CONCURRENCY_MAX,
   JOB_STEPS_MAX,
   journalDigits,
   parseRecordJson,
@@ -18,7 +18,7 @@ import {
   type Timetable,
 } from '@kvd/protocol';
 import { asBuffer, keyText } from '../../bytes/bytes.js';
-import type { Begun } from './begin-limit.js';
+import type { JobStartMarks } from './rate-limit.js';
 import { isId, isQueueName, isScheduleId, type QueueKey, stepIn } from './queue-keys.js';
 
 export interface RunningRecord {
@@ -79,7 +79,7 @@ export function fieldsIn(value: Uint8Array | null): Fields {
 }
 
 /** Returns the field if it is a non-negative integer, otherwise undefined. */
-export function wholeIn(field: unknown): number | undefined {
+export function asNonNegativeInteger(field: unknown): number | undefined {
   return Number.isSafeInteger(field) && (field as number) >= 0 ? (field as number) : undefined;
 }
 
@@ -87,7 +87,9 @@ export function parseRunning(value: Uint8Array): RunningRecord | null {
   const fields = fieldsIn(value);
   const { worker, startMs } = fields;
   const order = orderIn(fields);
-  return typeof worker === 'string' && order !== '' ? { worker, order, startMs: wholeIn(startMs) } : null;
+  return typeof worker === 'string' && order !== ''
+    ? { worker, order, startMs: asNonNegativeInteger(startMs) }
+    : null;
 }
 
 /** Returns the queue position that the job gets back when it is retried. */
@@ -98,7 +100,7 @@ export function parseFailed(value: Uint8Array): string {
 /** Clients of 0.3.0 write only the number. */
 function orderIn({ order, place }: Fields): string {
   if (typeof order === 'string' && ORDER.test(order)) return order;
-  const number = wholeIn(place);
+  const number = asNonNegativeInteger(place);
   return number === undefined ? '' : journalDigits(number);
 }
 
@@ -110,15 +112,15 @@ export function parseDone(value: Uint8Array): DoneRecord | null {
 
 /** Parses a decimal number, as stored in `tries` and `started`. Anything else counts as 0. */
 export function parseCount(value: Uint8Array): number {
-  return wholeIn(Number(asBuffer(value).toString())) ?? 0;
+  return asNonNegativeInteger(Number(asBuffer(value).toString())) ?? 0;
 }
 
 export function parseCrashes(value: Uint8Array): CrashRecord {
   const { count, excused, isolatedAttempt } = fieldsIn(value);
   return {
-    count: wholeIn(count) ?? 0,
-    excused: wholeIn(excused) ?? 0,
-    isolatedAttempt: wholeIn(isolatedAttempt) ?? 0,
+    count: asNonNegativeInteger(count) ?? 0,
+    excused: asNonNegativeInteger(excused) ?? 0,
+    isolatedAttempt: asNonNegativeInteger(isolatedAttempt) ?? 0,
   };
 }
 
@@ -127,23 +129,24 @@ export function parseAttempts(job: Uint8Array): number {
   const tail = asBuffer(job).subarray(-JOB_TAIL_BYTES).toString('latin1');
   const at = tail.lastIndexOf('"attempts":');
   return (
-    (at < 0 ? undefined : wholeIn(fieldsIn(Buffer.from(`{${tail.slice(at)}`))['attempts'])) ?? JOB_ATTEMPTS
+    (at < 0 ? undefined : asNonNegativeInteger(fieldsIn(Buffer.from(`{${tail.slice(at)}`))['attempts'])) ??
+    JOB_ATTEMPTS
   );
 }
 
 /** Returns a worker's concurrency: the number of jobs it runs at a time. */
 export function parseWorker(value: Uint8Array): number {
-  return Math.min(wholeIn(fieldsIn(value)['room']) ?? 0, JOB_ROOM_MAX);
+  return Math.min(asNonNegativeInteger(fieldsIn(value)['room']) ?? 0, WORKER_CONCURRENCY_MAX);
 }
 
 export function parseLimit(value: Uint8Array): QueueLimit | null {
   const fields = fieldsIn(value);
-  const jobs = wholeIn(fields['jobs']);
-  const perMs = wholeIn(fields['perMs']);
+  const jobs = asNonNegativeInteger(fields['jobs']);
+  const perMs = asNonNegativeInteger(fields['perMs']);
   return jobs && perMs ? { jobs, perMs } : null;
 }
 
-export function parseBegun(value: Uint8Array): Begun {
+export function parseJobStartMarks(value: Uint8Array): JobStartMarks {
   const json = fieldsIn(value);
   const marks = Array.isArray(json) ? (json as readonly unknown[]) : [];
   return marks.filter(
@@ -160,8 +163,8 @@ export function parseSchedule(value: Uint8Array): ScheduleRecord | null {
     Number.isSafeInteger(fields[name]) ? (fields[name] as number) : otherwise;
   return {
     timetable,
-    nextMs: fields['nextMs'] === null ? null : (wholeIn(fields['nextMs']) ?? 0),
-    lastMs: wholeIn(fields['lastMs']),
+    nextMs: fields['nextMs'] === null ? null : (asNonNegativeInteger(fields['nextMs']) ?? 0),
+    lastMs: asNonNegativeInteger(fields['lastMs']),
     job: {
       attempts: integer('attempts', JOB_ATTEMPTS),
       backoffMs: integer('backoffMs', JOB_BACKOFF_MS),
@@ -174,7 +177,7 @@ export function parseSchedule(value: Uint8Array): ScheduleRecord | null {
 
 function timetableIn({ cron, timeZone, everyMs }: Fields): Timetable | null {
   if (typeof cron === 'string') return { cron, ...(typeof timeZone === 'string' && { timeZone }) };
-  const every = wholeIn(everyMs) ?? 0;
+  const every = asNonNegativeInteger(everyMs) ?? 0;
   return every > 0 && every <= JOB_DELAY_MS_MAX ? { everyMs: every } : null;
 }
 

@@ -37,7 +37,7 @@ export interface ScheduledRun {
 }
 
 /** Returns null if the schedule is not due at this time. */
-export function runOf(
+export function scheduledRunOf(
   { queue: name, id, atMs, nextMs }: ScheduleTime,
   table: QueueTable,
   space: KeySpace,
@@ -48,7 +48,7 @@ export function runOf(
   if (queue === undefined || schedule?.nextMs !== atMs || atMs > wallMs) return null;
   const record = space.lookup(`${prefixOf(queue.name)}schedule/${asText(id)}`);
   const data = space.lookup(`${prefixOf(queue.name)}scheduled/${asText(id)}`);
-  const isRun = atMs > 0 && !isHeldUp(queue, id, schedule.lastMs);
+  const isRun = atMs > 0 && !isCoalescedWhilePaused(queue, id, schedule.lastMs);
   const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs } = schedule.job;
   const job: Enqueue = {
     type: 'enqueue',
@@ -81,6 +81,6 @@ export function isTooLarge({ data }: Enqueue): boolean {
 }
 
 /** After a pause the schedule should run once, not once for every missed time. */
-function isHeldUp(queue: QueueIndex, id: string, lastMs: number | undefined): boolean {
+function isCoalescedWhilePaused(queue: QueueIndex, id: string, lastMs: number | undefined): boolean {
   return queue.isPaused && queue.locationOf(asText(scheduledJobId(id, lastMs ?? 0)))?.state === 'waiting';
 }

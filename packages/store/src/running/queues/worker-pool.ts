@@ -1,5 +1,5 @@
 /** The workers of one queue: the jobs assigned to each, which workers can take another job, and which are gone. */
-import { SortedTexts } from './sorted-texts.js';
+import { SortedStringSet } from './sorted-string-set.js';
 
 export interface Worker {
   /** False if the worker's key is gone or is not attached to a lease. */
@@ -21,14 +21,14 @@ export interface Worker {
   entry: string;
 }
 
-/** Enough for JOB_ROOM_MAX. */
+/** Enough for WORKER_CONCURRENCY_MAX. */
 const LOAD_DIGITS = 4;
 
 export class WorkerPool {
   /** Workers that are gone, and have left jobs or keys behind. */
-  readonly gone = new SortedTexts();
+  readonly gone = new SortedStringSet();
   /** Workers that can take a job, sorted by the number of their jobs, then by name. */
-  private readonly available = new SortedTexts();
+  private readonly available = new SortedStringSet();
   private readonly workers = new Map<string, Worker>();
 
   /** @param isIsolated returns true if the job has to run alone on its worker */

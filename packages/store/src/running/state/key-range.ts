@@ -5,20 +5,20 @@ import type { KeyRange } from '../../database/ordered-store.js';
 import { generationPrefix, KIND_KEY, kindRange, kvKey } from './state-records.js';
 
 /** The key strings k with from <= k < to. An empty `to` means no upper bound. */
-export interface TextRange {
+export interface KeyStringRange {
   readonly from: string;
   readonly to: string;
 }
 
-export function textRangeOf({ from, to }: Pick<ScanRequest, 'from' | 'to'>): TextRange {
+export function keyStringRangeOf({ from, to }: Pick<ScanRequest, 'from' | 'to'>): KeyStringRange {
   return { from: keyText(from), to: keyText(to) };
 }
 
-export function isIn(key: string, { from, to }: TextRange): boolean {
+export function isIn(key: string, { from, to }: KeyStringRange): boolean {
   return key >= from && (to === '' || key < to);
 }
 
-export function diskRange(generation: number, { from, to }: TextRange): KeyRange {
+export function diskRange(generation: number, { from, to }: KeyStringRange): KeyRange {
   const prefix = generationPrefix(generation);
   const { lt: end } = kindRange(generation, KIND_KEY, KIND_KEY);
   return { gte: kvKey(prefix, from), lt: to === '' ? end : kvKey(prefix, to) };

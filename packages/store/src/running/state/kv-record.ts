@@ -12,7 +12,7 @@
  *                                                              `-------- the value's record ----'
  *
  * The three numbers after the hash take 53 bits each. The 11 bits above each of them hold the key's quota **account**,
- * lowest bits first (accounts.ts). It is 0 in all records written below QUOTAS_LEVEL.
+ * lowest bits first (quota-accounts.ts). It is 0 in all records written below QUOTAS_LEVEL.
  *
  * The check is the CRC-32 of the value, mixed with its length. The hash covers the key, the numbers and the value,
  * wherever the value is stored. It is the record's contribution to the content hash, and its on-disk checksum. It
@@ -30,7 +30,7 @@ import { nameOf } from '../../bytes/sealed.js';
 import { damaged } from '../../errors.js';
 
 const INLINE = 1;
-const APART = 2;
+const OUT_OF_LINE = 2;
 const HASH_A = 1;
 const HASH_B = 5;
 const CREATE = 9;
@@ -53,7 +53,7 @@ const NO_VALUE = new Uint8Array(0);
  * Values of this size or larger are stored separately. For smaller ones, a second disk read costs more than writing the
  * value twice.
  */
-export const DEFAULT_APART_BYTES = 512;
+export const DEFAULT_OUT_OF_LINE_BYTES = 512;
 
 /** The bytes of a record, which are immutable. */
 export type KvRecord = Buffer;
@@ -69,7 +69,7 @@ export interface Change {
 interface PutNumbers {
   readonly revision: number;
   readonly lease: LeaseName;
-  /** See `DEFAULT_APART_BYTES`. At least 1. */
+  /** See `DEFAULT_OUT_OF_LINE_BYTES`. At least 1. */
   readonly apartBytes: number;
   /** Below 2^32. */
   readonly account?: number;
@@ -82,10 +82,10 @@ export function putRecord(
   before: KvRecord | null,
   { revision, lease, apartBytes, account = 0 }: PutNumbers,
 ): KvRecord {
-  const isApart = value.length >= apartBytes;
-  const start = isApart ? STUB_BYTES : VALUE;
+  const isOutOfLine = value.length >= apartBytes;
+  const start = isOutOfLine ? STUB_BYTES : VALUE;
   const record = Buffer.allocUnsafe(start + value.length);
-  record.writeUInt8(isApart ? APART : INLINE, 0);
+  record.writeUInt8(isOutOfLine ? OUT_OF_LINE : INLINE, 0);
   writeNumber(record, CREATE, before === null ? revision : numberAt(before, CREATE), account);
   writeNumber(record, MOD, revision, account >>> SPARE_BITS);
   writeNumber(
@@ -97,7 +97,7 @@ export function putRecord(
   writeLease(record, lease, LEASE);
   record.set(value, start);
   const crc = crc32(value);
-  if (isApart) {
+  if (isOutOfLine) {
     record.writeUInt32BE(value.length, LENGTH);
     record.writeUInt8(VALUE_FORMAT, VALUE_RECORD);
     record.writeUInt32BE(mixed(crc, value.length), CHECK);
@@ -142,29 +142,30 @@ export function entryOf(key: Uint8Array, record: KvRecord, keysOnly = false): En
 export const modRevisionOf = (record: KvRecord): number => numberAt(record, MOD);
 export const leaseOf = (record: KvRecord): LeaseId => readLease(record, LEASE);
 /** The record must not be a stub. */
-export const valueOf = (record: KvRecord): Buffer => record.subarray(isApart(record) ? STUB_BYTES : VALUE);
+export const valueOf = (record: KvRecord): Buffer =>
+  record.subarray(isOutOfLine(record) ? STUB_BYTES : VALUE);
 
 /**
  * The offset of the value in a record read from disk, or null if it is stored separately. The record may be corrupt.
  */
-export const valueStart = (record: Buffer): number | null => (isApart(record) ? null : VALUE);
+export const valueStart = (record: Buffer): number | null => (isOutOfLine(record) ? null : VALUE);
 
 /** Size of record and value, wherever the value is stored. The same on all replicas. */
 export function sizeOf(record: KvRecord): number {
-  return isApart(record) ? VALUE + record.readUInt32BE(LENGTH) : record.length;
+  return isOutOfLine(record) ? VALUE + record.readUInt32BE(LENGTH) : record.length;
 }
 
 export const valueLengthOf = (record: KvRecord): number => sizeOf(record) - VALUE;
 
 /** True if the value is stored separately on disk. */
-export const isApart = (record: KvRecord): boolean => record[0] === APART;
+export const isOutOfLine = (record: KvRecord): boolean => record[0] === OUT_OF_LINE;
 
 /** True if these bytes lack the value, so that it has to be read. */
-export const isStub = (record: KvRecord): boolean => isApart(record) && record.length === STUB_BYTES;
+export const isStub = (record: KvRecord): boolean => isOutOfLine(record) && record.length === STUB_BYTES;
 
 /** The part that is written under the record's own key. Shares the bytes. */
 export const storedOf = (record: KvRecord): KvRecord =>
-  isApart(record) ? record.subarray(0, STUB_BYTES) : record;
+  isOutOfLine(record) ? record.subarray(0, STUB_BYTES) : record;
 
 /** The value's own record, if the value is stored separately. Shares the bytes. */
 export const valueRecordOf = (record: KvRecord): Buffer => record.subarray(VALUE_RECORD);
@@ -180,9 +181,9 @@ const mixed = (crcOrCheck: number, length: number): number =>
 /** Checks the record of a value. @throws StoreError damaged */
 export function checkValueRecord(name: Uint8Array, record: Buffer): void {
   const start = STUB_BYTES - VALUE_RECORD;
-  const isOne = record.length >= start && record.readUInt8(0) === VALUE_FORMAT;
+  const isWellFormed = record.length >= start && record.readUInt8(0) === VALUE_FORMAT;
   const value = record.subarray(start);
-  if (!isOne || mixed(crc32(value), value.length) !== checkOfValueRecord(record))
+  if (!isWellFormed || mixed(crc32(value), value.length) !== checkOfValueRecord(record))
     throw damaged(`the value ${nameOf(name)} fails its checksum`);
 }
 
@@ -196,7 +197,7 @@ export function joinRecord(key: Uint8Array, stub: KvRecord, valueRecord: Buffer)
 
 /** Converts a record whose value is stored separately to one with the value inline. */
 export function inlineRecord(record: KvRecord): KvRecord {
-  if (!isApart(record)) return record;
+  if (!isOutOfLine(record)) return record;
   const inline = Buffer.concat([record.subarray(0, VALUE), valueOf(record)]);
   inline.writeUInt8(INLINE, 0);
   return inline;

@@ -1,12 +1,12 @@
 import { DEFAULT_SPAN_REVISIONS } from '../history/version-spans.js';
-import { DEFAULT_APART_BYTES } from './kv-record.js';
+import { DEFAULT_OUT_OF_LINE_BYTES } from './kv-record.js';
 
 export interface KvStateOptions {
   /** Size of the cache of records that are on disk (record-cache.ts). */
   readonly cacheBytes: number;
   /** Values of this size or larger are stored separately (kv-record.ts). At least 1. May differ between replicas. */
   readonly apartBytes: number;
-  /** The keys of a range or a lease are deleted in bulk (victims.ts) if there are at least this many. Default: 256. */
+  /** The keys of a range or a lease are deleted in bulk (delete-set.ts) if there are at least this many. Default: 256. */
   readonly togetherKeys?: number;
   /** The number of revisions in a history span (version-spans.ts). Must never change for a data directory. */
   readonly spanRevisions: number;
@@ -36,7 +36,7 @@ export const DEFAULT_STATE_OPTIONS: KvStateOptions = {
   // Enough for a million 100-byte records. Reading one from LevelDB takes fifty times as long. Memory is allocated only
   // when it is needed.
   cacheBytes: 192 * 1024 * 1024,
-  apartBytes: DEFAULT_APART_BYTES,
+  apartBytes: DEFAULT_OUT_OF_LINE_BYTES,
   spanRevisions: DEFAULT_SPAN_REVISIONS,
   versions: 'spans',
 };

@@ -24,7 +24,7 @@ import {
   type LeaseId,
   type LeasesPage,
   type LeasesRequest,
-  type Need,
+  type RequiredPermission,
   type Refusal,
   type Revision,
   type RevisionAt,
@@ -40,32 +40,32 @@ import type {
   HistoryMarks,
   HistoryQuery,
   LeaderBallot,
-  Moment,
+  ClockReading,
   Presence,
-  QueuesToTend,
+  DueQueueWork,
   ScheduleFilter,
   Rights,
   SnapshotInstaller,
   SnapshotReader,
   StateMachine,
-  Surplus,
+  JournalSurplus,
   TakenRevision,
 } from '@kvd/replica';
 import { keyText } from '../../bytes/bytes.js';
 import type { OrderedStore, StoreOp } from '../../database/ordered-store.js';
 import { SerialQueue } from '../../database/serial-queue.js';
 import { asStoreError, StoreError } from '../../errors.js';
-import { failureOf, run, runInTurn, type Steps, wait } from '../../steps.js';
+import { failureOf, run, runInSerialQueue, type Steps, wait } from '../../steps.js';
 import { asApplyError } from '../apply/apply-errors.js';
 import { readsRanges } from '../apply/batches.js';
 import { journalsPage } from '../apply/journals.js';
 import { StateModel } from '../apply/model.js';
-import { Preparation } from '../apply/preparation.js';
+import { SlotPreparer } from '../apply/preparation.js';
 import type { RightsTable } from '../apply/rights.js';
 import { type KeyChange, keyChangesAt, type KeyChangesQuery } from '../history/key-changes.js';
-import { compactPage, programsThrough } from '../history/compactor.js';
+import { compactPage, systemCompactedThrough } from '../history/compactor.js';
 import { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
-import { PageBack } from '../history/history-lines.js';
+import { BackwardHistoryPage } from '../history/history-pages.js';
 import { entryAt, pageForward } from '../history/history-reader.js';
 import { journalPage } from '../history/journal-page.js';
 import { hashKeys, type KeysHash, type KeysHashQuery } from '../history/keys-hash.js';
@@ -75,7 +75,7 @@ import { jobsPage } from '../queues/jobs-page.js';
 import { loadQueues } from '../queues/load-queues.js';
 import { asText } from '../queues/queue-keys.js';
 import type { QueueTable } from '../queues/queue-table.js';
-import { textRangeOf } from './key-range.js';
+import { keyStringRangeOf } from './key-range.js';
 import { entryOf } from './kv-record.js';
 import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from './kv-state-options.js';
 import {
@@ -85,7 +85,7 @@ import {
   StateInstaller,
   StateSnapshot,
 } from './snapshot.js';
-import { type LoadedState, scrubState, stateOn, type Tables } from './state-loader.js';
+import { type LoadedState, scrubState, loadStateSteps, type Tables } from './state-loader.js';
 import {
   flushKey,
   MARKERS_KEPT,
@@ -103,7 +103,7 @@ export class KvState implements StateMachine {
   durableThrough: Slot;
 
   private readonly queue = new SerialQueue();
-  private readonly preparation = new Preparation();
+  private readonly preparation = new SlotPreparer();
   private model: StateModel;
   /** Number of the last flush written. */
   private flush: number;
@@ -132,7 +132,7 @@ export class KvState implements StateMachine {
     this.lastGeneration = loaded.lastGeneration;
     this.diskHead = loaded.head;
     this.durableThrough = loaded.head.appliedThrough;
-    this.discardOthers();
+    this.discardOtherGenerations();
   }
 
   get compactRevision(): Revision {
@@ -140,7 +140,7 @@ export class KvState implements StateMachine {
   }
 
   compactRevisionOf(range: Pick<ScanRequest, 'from' | 'to'>): Revision {
-    return this.model.compactRevisionOf(textRangeOf(range));
+    return this.model.compactRevisionOf(keyStringRangeOf(range));
   }
 
   get marks(): HistoryMarks {
@@ -246,7 +246,7 @@ export class KvState implements StateMachine {
 
   /** Hashes all keys with their values. */
   hashKeys(query: KeysHashQuery, done: Done<KeysHash>): void {
-    run(this.store, hashKeys(this.model, query), this.ofThisState(done, true));
+    run(this.store, hashKeys(this.model, query), this.failIfReplaced(done, true));
   }
 
   /** Also works for the compact revision itself, if possible. The result is null if the changes are unavailable. */
@@ -259,11 +259,11 @@ export class KvState implements StateMachine {
   }
 
   historyBack(query: HistoryBackQuery, done: Done<HistoryPage>): void {
-    this.read(new PageBack(this.model, query).read(this.options.nearEvents), done);
+    this.read(new BackwardHistoryPage(this.model, query).read(this.options.nearEvents), done);
   }
 
-  revisionAt(request: RevisionAtRequest, now: Moment, done: Done<RevisionAt>): void {
-    const end = this.ofThisState(done, true);
+  revisionAt(request: RevisionAtRequest, now: ClockReading, done: Done<RevisionAt>): void {
+    const end = this.failIfReplaced(done, true);
     revisionAt(this.model, request, now).then(
       (found) => end(null, found),
       (error: Error) => end(error, NO_REVISION),
@@ -302,11 +302,11 @@ export class KvState implements StateMachine {
     return found.isOffline ? 'offline' : 'online';
   }
 
-  queuesToTend(moment: Moment, isWanted: ScheduleFilter = () => true): QueuesToTend {
+  queuesToTend(moment: ClockReading, isWanted: ScheduleFilter = () => true): DueQueueWork {
     return this.model.queues.timers.nextRound(moment, this.model.space, isWanted);
   }
 
-  surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<Surplus> {
+  surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<JournalSurplus> {
     return this.model.journals.surplus(nowMs, prefixes);
   }
 
@@ -319,7 +319,7 @@ export class KvState implements StateMachine {
     return this.model.rights;
   }
 
-  refusalOf(needs: () => readonly Need[], token: TokenId, wallMs: number): Refusal | null {
+  refusalOf(needs: () => readonly RequiredPermission[], token: TokenId, wallMs: number): Refusal | null {
     return this.model.judge.refusalOf(needs, token, wallMs);
   }
 
@@ -414,7 +414,7 @@ export class KvState implements StateMachine {
    * Reads the whole state on disk, page by page, and compares it with its content hash. Errors: StoreError
    * damaged; the state must then be replaced by a snapshot, or dropped.
    */
-  scrub(done: Done<void>, pause?: (goOn: () => void) => void): void {
+  scrub(done: Done<void>, pause?: (resume: () => void) => void): void {
     scrubState(this.store, done, pause);
   }
 
@@ -431,7 +431,7 @@ export class KvState implements StateMachine {
     if (this.poison !== null) throw this.poison;
     try {
       if (failure !== null) throw failure;
-      this.adopt(yield* stateOn(store));
+      this.adopt(yield* loadStateSteps(store));
     } catch (error) {
       this.broken = asStoreError(error);
       throw error;
@@ -449,19 +449,19 @@ export class KvState implements StateMachine {
   }
 
   private read<T>(steps: Steps<T>, done: Done<T>): void {
-    run(this.store, steps, this.ofThisState(done));
+    run(this.store, steps, this.failIfReplaced(done));
   }
 
   /** Runs steps that write, or that must not overlap with a write. */
   private inTurn<T>(steps: Steps<T>, done: Done<T>): void {
-    runInTurn(this.queue, this.store, steps, done);
+    runInSerialQueue(this.queue, this.store, steps, done);
   }
 
   /**
    * If the state was replaced during a read, missing records were removed and do not indicate corruption. A read that
    * opens readers as it goes (`opensReaders`) may have seen part of each state, so it always fails.
    */
-  private ofThisState<T>(done: Done<T>, opensReaders = false): Done<T> {
+  private failIfReplaced<T>(done: Done<T>, opensReaders = false): Done<T> {
     const { epoch } = this;
     return (error, result) => {
       const isReplaced = epoch !== this.epoch && (opensReaders || error instanceof StoreError);
@@ -483,7 +483,7 @@ export class KvState implements StateMachine {
     this.poison = null;
     this.broken = null;
     this.epoch += 1;
-    this.discardOthers();
+    this.discardOtherGenerations();
   }
 
   /** Writes the frozen state. Must run in the serial queue. */
@@ -569,7 +569,8 @@ export class KvState implements StateMachine {
    */
   private compactMore(): void {
     const { all, programs } = this.compacted;
-    const isDone = all === this.diskHead.compactRevision && programs === programsThrough(this.diskHead);
+    const isDone =
+      all === this.diskHead.compactRevision && programs === systemCompactedThrough(this.diskHead);
     if (this.compacting || isDone) return;
     this.compacting = true;
     const { epoch } = this;
@@ -586,12 +587,12 @@ export class KvState implements StateMachine {
     const refused = this.broken ?? this.poison;
     if (refused !== null) throw refused;
     const head = this.diskHead;
-    const ofPrograms = this.compacted.all === head.compactRevision;
-    const page = yield* compactPage(this.model, head, this.flush + 1, ofPrograms);
+    const systemKeysOnly = this.compacted.all === head.compactRevision;
+    const page = yield* compactPage(this.model, head, this.flush + 1, systemKeysOnly);
     if (epoch !== this.epoch) return;
     if (page.isLast)
-      this.compacted = ofPrograms
-        ? { ...this.compacted, programs: programsThrough(head) }
+      this.compacted = systemKeysOnly
+        ? { ...this.compacted, programs: systemCompactedThrough(head) }
         : { ...this.compacted, all: head.compactRevision };
     const after = { ...head, ...page.head };
     if (page.ops.length > 0) return yield* wait((done) => this.writeHead(after, page.ops, done));
@@ -602,7 +603,7 @@ export class KvState implements StateMachine {
   }
 
   /** Removes generations that an install replaced or left behind. */
-  private discardOthers(): void {
+  private discardOtherGenerations(): void {
     const { generation } = this.model;
     discardGenerations(this.store, 0, generation - 1);
     // Higher generations belong to installs that were aborted, or that a later install has invalidated (epoch).

@@ -1,6 +1,6 @@
 /** Computes the overlay of a key range: the changes in the in-memory layers that override what is on disk. */
-import { areIn, type Victims } from '../apply/victims.js';
-import type { TextRange } from './key-range.js';
+import { isDeletedIn, type DeleteSet } from '../apply/delete-set.js';
+import type { KeyStringRange } from './key-range.js';
 import type { KvRecord } from './kv-record.js';
 import type { Layer } from './write-back.js';
 
@@ -9,30 +9,30 @@ interface Overlay {
   /** Keys that were set or deleted individually. Null means deleted. */
   readonly changed: ReadonlyMap<string, KvRecord | null>;
   /** Keys that were deleted in bulk. An entry in `changed` takes precedence. */
-  readonly deleted: readonly Victims[];
+  readonly deleted: readonly DeleteSet[];
 }
 
 /** `layers` is ordered newest first. */
-export function overlayIn(range: TextRange, layers: readonly Layer[]): Overlay {
+export function overlayIn(range: KeyStringRange, layers: readonly Layer[]): Overlay {
   const changed = new Map<string, KvRecord | null>();
-  const deleted: Victims[] = [];
+  const deleted: DeleteSet[] = [];
   for (const layer of layers) {
     for (const [key, record] of layer.changedIn(range))
-      if (!changed.has(key) && !areIn(deleted, key)) changed.set(key, record);
-    for (const victims of layer.deleted) if (reaches(victims, range)) deleted.push(victims);
+      if (!changed.has(key) && !isDeletedIn(deleted, key)) changed.set(key, record);
+    for (const deleteSet of layer.deleted) if (mayOverlapRange(deleteSet, range)) deleted.push(deleteSet);
   }
   return { changed, deleted };
 }
 
 /** False if none of the keys can be in the range. */
-export function reaches({ keys }: Victims, { from, to }: TextRange): boolean {
+export function mayOverlapRange({ keys }: DeleteSet, { from, to }: KeyStringRange): boolean {
   return keys.length > 0 && (keys.at(-1) as string) >= from && (to === '' || (keys[0] as string) < to);
 }
 
 export interface OverlayPage {
   /** In scan order. A null record means that the key is deleted or filtered out. */
   readonly changed: readonly (readonly [key: string, record: KvRecord | null])[];
-  readonly deleted: readonly Victims[];
+  readonly deleted: readonly DeleteSet[];
   /** The first key that was omitted, or null if none was. */
   readonly end: string | null;
 }
@@ -45,7 +45,7 @@ const OVERLAY_MAX = 8192;
  * million. `layers` is ordered newest first.
  */
 export function overlayPage(
-  range: TextRange,
+  range: KeyStringRange,
   layers: readonly Layer[],
   reverse: boolean,
   max: number,
@@ -53,18 +53,18 @@ export function overlayPage(
 ): OverlayPage {
   const changed: [string, KvRecord | null][] = [];
   const deleted = layers.flatMap((layer) => layer.deleted);
-  const places = layers.map((layer) => {
+  const cursors = layers.map((layer) => {
     const keys = layer.keysIn(range, reverse);
     return { keys, key: nextOf(keys) };
   });
   let found = 0;
   for (;;) {
     let next: string | null = null;
-    for (const { key } of places)
+    for (const { key } of cursors)
       if (key !== null && (next === null || (reverse ? key > next : key < next))) next = key;
     if (next === null || found >= max || changed.length >= OVERLAY_MAX)
       return { changed, deleted, end: next };
-    for (const place of places) if (place.key === next) place.key = nextOf(place.keys);
+    for (const cursor of cursors) if (cursor.key === next) cursor.key = nextOf(cursor.keys);
     let record: KvRecord | null | undefined;
     for (const layer of layers) if (record === undefined) record = layer.get(next);
     const kept = record && wanted(next, record) ? record : null;
@@ -79,9 +79,9 @@ function nextOf(keys: Generator<string>): string | null {
 }
 
 /** Returns an upper bound on the number of on-disk keys in the range that the overlay hides. */
-export function sizeOfOverlay({ changed, deleted }: Overlay, { from, to }: TextRange): number {
+export function sizeOfOverlay({ changed, deleted }: Overlay, { from, to }: KeyStringRange): number {
   let size = changed.size;
-  for (const victims of deleted)
-    size += Math.max(0, (to === '' ? victims.length : victims.placeOf(to)) - victims.placeOf(from));
+  for (const deleteSet of deleted)
+    size += Math.max(0, (to === '' ? deleteSet.length : deleteSet.placeOf(to)) - deleteSet.placeOf(from));
   return size;
 }

@@ -16,7 +16,7 @@ const SEGMENTS_MIN = 8;
 /** The number of ways (index entries) in a set. Their tags fill one cache line. */
 const WAYS = 8;
 /** The index has one way for this many bytes of the ring. */
-const BYTES_PER_PLACE = 128;
+const BYTES_PER_WAY = 128;
 const HEADER_BYTES = 6;
 /** The length of a key is stored in 16 bits. Queues look up keys that are derived from values, which can be longer. */
 const KEY_LENGTH_MAX = 0xffff;
@@ -40,7 +40,7 @@ export class RecordCache {
   constructor(bytesMax: number) {
     this.segmentBytes = Math.max(1, Math.min(SEGMENT_BYTES_MAX, Math.floor(bytesMax / SEGMENTS_MIN)));
     this.ringBytes = this.segmentBytes * Math.max(SEGMENTS_MIN, Math.floor(bytesMax / this.segmentBytes));
-    const sets = 2 ** Math.ceil(Math.log2(this.ringBytes / (BYTES_PER_PLACE * WAYS) + 1));
+    const sets = 2 ** Math.ceil(Math.log2(this.ringBytes / (BYTES_PER_WAY * WAYS) + 1));
     this.setMask = sets - 1;
     this.marks = new Uint32Array(sets * WAYS);
     this.positions = new Float64Array(sets * WAYS);
@@ -58,21 +58,21 @@ export class RecordCache {
   /** Like `get()`, but without a copy. The result is valid until the next call to any method. */
   lend(key: string): KvRecord | null | undefined {
     const hash = hashOf(key);
-    const place = this.find(key, hash);
-    if (place === NOT_FOUND) return undefined;
-    const position = this.positions[place] as number;
+    const way = this.find(key, hash);
+    if (way === NOT_FOUND) return undefined;
+    const position = this.positions[way] as number;
     const record = this.read(position, key.length);
     if (!this.isOld(position)) return record;
     // Copied first, because append may overwrite it.
-    this.append(place, hash, key, record === null ? null : Buffer.from(record));
-    return this.read(this.positions[place] as number, key.length);
+    this.append(way, hash, key, record === null ? null : Buffer.from(record));
+    return this.read(this.positions[way] as number, key.length);
   }
 
   /** Sets the record of the key; null means that the key is absent. */
   set(key: string, record: KvRecord | null): void {
     const hash = hashOf(key);
     const found = this.find(key, hash);
-    if (found === NOT_FOUND) return this.append(this.placeFor(hash), hash, key, record);
+    if (found === NOT_FOUND) return this.append(this.wayToEvict(hash), hash, key, record);
     const position = this.positions[found] as number;
     if (this.isOld(position) || !this.overwrite(position, key.length, record))
       this.append(found, hash, key, record);
@@ -80,26 +80,26 @@ export class RecordCache {
 
   /** Evicts the key from the cache. */
   forget(key: string): void {
-    const place = this.find(key, hashOf(key));
-    if (place !== NOT_FOUND) this.positions[place] = 0;
+    const way = this.find(key, hashOf(key));
+    if (way !== NOT_FOUND) this.positions[way] = 0;
   }
 
   private find(key: string, hash: number): number {
     const first = (hash & this.setMask) * WAYS;
-    for (let place = first; place < first + WAYS; place += 1) {
-      if (this.marks[place] !== hash) continue;
-      const position = this.positions[place] as number;
-      if (position >= this.tail && this.isKey(position, key)) return place;
+    for (let way = first; way < first + WAYS; way += 1) {
+      if (this.marks[way] !== hash) continue;
+      const position = this.positions[way] as number;
+      if (position >= this.tail && this.isKey(position, key)) return way;
     }
     return NOT_FOUND;
   }
 
   /** Returns the way of an invalid entry, or else that of the oldest one. */
-  private placeFor(hash: number): number {
+  private wayToEvict(hash: number): number {
     const first = (hash & this.setMask) * WAYS;
     let oldest = first;
-    for (let place = first + 1; place < first + WAYS; place += 1) {
-      if ((this.positions[place] as number) < (this.positions[oldest] as number)) oldest = place;
+    for (let way = first + 1; way < first + WAYS; way += 1) {
+      if ((this.positions[way] as number) < (this.positions[oldest] as number)) oldest = way;
     }
     return oldest;
   }
@@ -131,11 +131,11 @@ export class RecordCache {
     return true;
   }
 
-  private append(place: number, hash: number, key: string, record: KvRecord | null): void {
+  private append(way: number, hash: number, key: string, record: KvRecord | null): void {
     const size = HEADER_BYTES + key.length + (record?.length ?? 0);
     if (size > this.segmentBytes || key.length > KEY_LENGTH_MAX) {
       // Too large for the cache. The previous entry is stale.
-      this.positions[place] = 0;
+      this.positions[way] = 0;
       return;
     }
     const position = this.room(size);
@@ -146,8 +146,8 @@ export class RecordCache {
     const start = offset + HEADER_BYTES;
     for (let i = 0; i < key.length; i += 1) segment[start + i] = key.charCodeAt(i);
     record?.copy(segment, start + key.length);
-    this.marks[place] = hash;
-    this.positions[place] = position;
+    this.marks[way] = hash;
+    this.positions[way] = position;
   }
 
   /** Allocates space for an entry within a single segment. */

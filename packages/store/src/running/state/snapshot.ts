@@ -30,7 +30,7 @@ import {
   stateHeadCodec,
   stateKey,
 } from './state-records.js';
-import { completeAll } from './values-apart.js';
+import { loadValues } from './out-of-line-values.js';
 
 const HEAD = 1;
 const RECORD = 2;
@@ -129,7 +129,7 @@ export class StateSnapshot implements SnapshotReader {
     const lacking = taken.filter((pair) => this.lacksValue(...pair));
     if (lacking.length === 0) return taken;
     const stubs = lacking.map(([logical, record]) => [logical.subarray(1), record] as const);
-    const whole = (yield* completeAll(this.reader, this.head.generation, stubs)).values();
+    const whole = (yield* loadValues(this.reader, this.head.generation, stubs)).values();
     return taken.map((pair) =>
       this.lacksValue(...pair) ? [pair[0], inlineRecord(whole.next().value as KvRecord)] : pair,
     );

@@ -56,7 +56,7 @@ import {
   unsealStateHead,
   userKey,
 } from './state-records.js';
-import { ValueBalance } from './values-apart.js';
+import { ValueBalance } from './out-of-line-values.js';
 
 export interface LoadedState {
   readonly head: StateHead;
@@ -100,8 +100,8 @@ export class Tables {
   readonly all = [this.idempotency, this.sessions, this.leases, this.rights, this.journals];
 
   /** Returns the content hash, given the hash of the keys. */
-  hashWith(ofKeys: Hash64): Hash64 {
-    const sum = ofKeys.clone();
+  hashWith(keysHash: Hash64): Hash64 {
+    const sum = keysHash.clone();
     for (const { hash } of this.all) sum.add(hash);
     return sum;
   }
@@ -219,10 +219,10 @@ export function consistentRange(
 
 /** Loads the state. Reports StoreError damaged, or a disk error, to `done`. */
 export function loadState(store: OrderedStore, done: Done<LoadedState>): void {
-  run(store, stateOn(store), done);
+  run(store, loadStateSteps(store), done);
 }
 
-export function* stateOn(store: OrderedStore): Steps<LoadedState> {
+export function* loadStateSteps(store: OrderedStore): Steps<LoadedState> {
   const { flush, head } = readStateHead(store);
   const { generation } = head;
   yield* checkFlushes(store, flush);
@@ -280,7 +280,11 @@ export function checkedPair([key, record]: Pair): { readonly key: Buffer; readon
  * Scrubs the state: reads all of it from disk, page by page, and compares it with its content hash. Reports StoreError
  * damaged, or a disk error, to `done`. `pause` is called between pages and decides when to resume.
  */
-export function scrubState(store: OrderedStore, done: Done<void>, pause?: (goOn: () => void) => void): void {
+export function scrubState(
+  store: OrderedStore,
+  done: Done<void>,
+  pause?: (resume: () => void) => void,
+): void {
   function* scrub(): Steps {
     const { head, reader } = consistentRange(store);
     const records = new StateRecords();

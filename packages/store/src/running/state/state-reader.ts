@@ -1,7 +1,7 @@
 /** Reads a consistent view of a state's two databases (state-store.ts). */
 import type { Done } from '@kvd/replica';
 import { keyText } from '../../bytes/bytes.js';
-import { type Counted, countPairs, type Pair, type RangeReader } from '../../database/ordered-store.js';
+import { type KeyCount, countPairs, type Pair, type RangeReader } from '../../database/ordered-store.js';
 import { asStoreError } from '../../errors.js';
 import { isOutdatedKey, isValueKey, valueOfOutdated } from './state-records.js';
 
@@ -34,18 +34,18 @@ export class StateReader implements RangeReader {
         this.recordsRead = true;
         return this.next(pairsMax, done);
       }
-      let shown: readonly Pair[];
+      let visible: readonly Pair[];
       try {
-        shown = pairs.filter((pair) => this.isShown(pair));
+        visible = pairs.filter((pair) => this.isVisible(pair));
       } catch (thrown) {
         return done(asStoreError(thrown), []);
       }
-      if (shown.length === 0 && pairs.length > 0) this.next(pairsMax, done);
-      else done(null, shown);
+      if (visible.length === 0 && pairs.length > 0) this.next(pairsMax, done);
+      else done(null, visible);
     });
   }
 
-  count(keysMax: number, done: Done<Counted>): void {
+  count(keysMax: number, done: Done<KeyCount>): void {
     if (this.isOfKeys) this.records.count(keysMax, done);
     else countPairs(this, keysMax, done);
   }
@@ -76,7 +76,7 @@ export class StateReader implements RangeReader {
     return this.hasOldValues || !isValueKey(key);
   }
 
-  private isShown([key, record]: Pair): boolean {
+  private isVisible([key, record]: Pair): boolean {
     if (isOutdatedKey(key)) {
       this.outdated.add(keyText(valueOfOutdated(key, record)));
       return false;

@@ -53,7 +53,7 @@ import {
 } from '@kvd/replica';
 import { numberKey, readU53, U53_BYTES, writeU53 } from '../../bytes/bytes.js';
 import { Hash64 } from '../../bytes/content-hash.js';
-import { grownRecord } from '../../bytes/grown-record.js';
+import { extendedRecord } from '../../bytes/extended-record.js';
 import { decodeRecord, seal, unseal } from '../../bytes/sealed.js';
 import type { KeyRange } from '../../database/ordered-store.js';
 import { MARKS_MAX } from '../history/history-meter.js';
@@ -92,7 +92,7 @@ const GENERATION_BYTES = 4;
 /** Length of the part before the logical key. */
 export const PREFIX_BYTES = 1 + GENERATION_BYTES;
 /** The offset of the user key within the disk key of its record. */
-export const USER_KEY = PREFIX_BYTES + 1;
+export const USER_KEY_OFFSET = PREFIX_BYTES + 1;
 export const GENERATION_MAX = 2 ** 32 - 1;
 const LANE_MAX = 2 ** 32 - 1;
 
@@ -110,7 +110,7 @@ export interface StateHead {
   /** Reads below this revision are refused. */
   readonly compactRevision: Revision;
   readonly retention: Retention;
-  readonly kept: KeptHistory;
+  readonly kept: RetainedHistory;
   /** The highest ballot of any applied batch. */
   readonly leader: LeaderBallot;
   /** Reads of system keys below this revision are also rejected. 0 if it was never set. */
@@ -130,7 +130,7 @@ export interface Retention {
  * The history on this disk. Compaction removes it in the background, so it differs between replicas at the same slot.
  * It has its own hash and is not part of the content hash.
  */
-interface KeptHistory {
+interface RetainedHistory {
   /** Versions superseded at or below this revision were removed. */
   readonly compactedThrough: Revision;
   readonly records: number;
@@ -295,7 +295,7 @@ export function valueKey(key: Uint8Array, revision: Revision): Buffer {
 
 /** The user's key in a disk key of kind k. */
 export function userKey(key: Buffer): Buffer {
-  return key.subarray(USER_KEY);
+  return key.subarray(USER_KEY_OFFSET);
 }
 
 export function sessionKey(session: number): Buffer {
@@ -356,7 +356,7 @@ const marks = list(
   }),
 );
 
-export const stateHeadCodec: Codec<StateHead> = grownRecord(
+export const stateHeadCodec: Codec<StateHead> = extendedRecord(
   'state head',
   {
     generation: uint('generation', GENERATION_MAX),

@@ -37,7 +37,7 @@ import {
 import { Reclaimer } from '../../database/reclaimer.js';
 import { SerialQueue } from '../../database/serial-queue.js';
 import { asStoreError, damaged, StoreError } from '../../errors.js';
-import { eachPair, failureOf, firstPairs, run, runInTurn, type Steps, wait } from '../../steps.js';
+import { eachPair, failureOf, firstPairs, run, runInSerialQueue, type Steps, wait } from '../../steps.js';
 import { StateReader } from './state-reader.js';
 import {
   ALL_VALUES,
@@ -76,7 +76,7 @@ interface StateDatabases {
 }
 
 /** A value that no record refers to. */
-interface Outdated {
+interface OutdatedValue {
   readonly key: Buffer;
   readonly bytes: number;
 }
@@ -89,7 +89,7 @@ const OUTDATED_BYTES_MAX = 64 * 1024 * 1024;
 export class StateStore implements OrderedStore {
   private readonly batches = new SerialQueue();
   /** The outdated values, by disk key as a key string, and their total size. */
-  private outdated = new Map<string, Outdated>();
+  private outdated = new Map<string, OutdatedValue>();
   private outdatedBytes = 0;
   /** True if an interrupted flush left values. The records do not mark those as outdated. */
   private hasUnfinished = false;
@@ -158,7 +158,7 @@ export class StateStore implements OrderedStore {
   }
 
   begin(): StoreBatch {
-    const batch = new Gathered(this.records.begin(), this.hasOldValues);
+    const batch = new PendingBatch(this.records.begin(), this.hasOldValues);
     return {
       add: (ops) => batch.add(ops),
       write: (done) => this.write(batch, done),
@@ -173,9 +173,9 @@ export class StateStore implements OrderedStore {
   /** Deletes the outdated values now, because there may be no other batch for a long time. */
   sweep(): void {
     if (this.outdated.size === 0) return;
-    let batch: Gathered;
+    let batch: PendingBatch;
     try {
-      batch = new Gathered(this.records.begin(), this.hasOldValues);
+      batch = new PendingBatch(this.records.begin(), this.hasOldValues);
     } catch {
       // The store is closed. The next start deletes them.
       return;
@@ -193,7 +193,7 @@ export class StateStore implements OrderedStore {
    * afterward, and an install may replace their contents.
    */
   open(done: Done<void>): void {
-    runInTurn(this.batches, this, this.reopen(), done);
+    runInSerialQueue(this.batches, this, this.reopen(), done);
   }
 
   private *reopen(): Steps {
@@ -208,7 +208,7 @@ export class StateStore implements OrderedStore {
 
   close(done: Done<void>): void {
     this.reclaimer.stop();
-    runInTurn(this.batches, this, closeBoth(this.values, this.records), done);
+    runInSerialQueue(this.batches, this, closeBoth(this.values, this.records), done);
   }
 
   /**
@@ -246,12 +246,12 @@ export class StateStore implements OrderedStore {
     this.hasOldValues = (yield* firstPairs(records, 1, ALL_VALUES)).length > 0;
   }
 
-  private noteOutdated(value: Outdated): void {
+  private noteOutdated(value: OutdatedValue): void {
     this.outdated.set(keyText(value.key), value);
     this.outdatedBytes += value.bytes;
   }
 
-  private write(batch: Gathered, done: Done<void>, mustSweep = false): void {
+  private write(batch: PendingBatch, done: Done<void>, mustSweep = false): void {
     this.batches.run((release) => {
       const end = (error: Error | null): void => {
         this.failure ??= error;
@@ -296,12 +296,12 @@ export class StateStore implements OrderedStore {
     this.values.batchOf(inSlices([...swept, ...added]), done);
   }
 
-  private writeRecords(batch: Gathered, sweeps: boolean, end: (error: Error | null) => void): void {
+  private writeRecords(batch: PendingBatch, sweeps: boolean, end: (error: Error | null) => void): void {
     const { added, removed, records } = batch;
     const notes: StoreOp[] = [];
     const swept = sweeps ? [...this.outdated.values()] : [];
     for (const { key } of swept) notes.push({ key: outdatedKey(key), value: null });
-    for (const value of removed) notes.push(noteOf(value));
+    for (const value of removed) notes.push(outdatedMarkerOf(value));
     const isSwept = sweeps && this.last !== null && this.outdated.has(keyText(this.last));
     // The `L` record remains even when the value is removed: it indicates that this state must not be opened without
     // its values.
@@ -330,17 +330,17 @@ export class StateStore implements OrderedStore {
     });
   }
 
-  private onSwept(swept: readonly Outdated[], sweptBytes: number): void {
+  private onSwept(swept: readonly OutdatedValue[], sweptBytes: number): void {
     this.outdated = new Map();
     this.outdatedBytes = 0;
     this.hasUnfinished = false;
     this.deadBytes += sweptBytes;
     for (const { key } of swept)
       if (this.deadThrough === null || this.deadThrough.compare(key) < 0) this.deadThrough = key;
-    this.reclaimRoom();
+    this.reclaimSpace();
   }
 
-  private reclaimRoom(): void {
+  private reclaimSpace(): void {
     const { deadBytes, deadThrough } = this;
     const { deadBytesMax } = this.options;
     if (deadThrough === null) return;
@@ -351,16 +351,16 @@ export class StateStore implements OrderedStore {
         if (bytesLeft === null) return;
         this.deadBytes -= deadBytes;
         // More were deleted in the meantime.
-        if (this.deadBytes > 0) this.reclaimRoom();
+        if (this.deadBytes > 0) this.reclaimSpace();
       },
     );
   }
 }
 
 /** A batch under construction. Its records are passed to the database's batch immediately. */
-class Gathered {
+class PendingBatch {
   readonly added: StoreOp[] = [];
-  readonly removed: Outdated[] = [];
+  readonly removed: OutdatedValue[] = [];
 
   constructor(
     readonly records: StoreBatch,
@@ -383,13 +383,13 @@ class Gathered {
   }
 }
 
-function noteOf({ key, bytes }: Outdated): StoreOp {
+function outdatedMarkerOf({ key, bytes }: OutdatedValue): StoreOp {
   const noted = outdatedKey(key);
   return { key: noted, value: sealNumbered(noted, 0, bytes, NOTHING) };
 }
 
-async function openValues(databases: StateDatabases, mustBeThere: boolean): Promise<CompactableStore> {
-  if (mustBeThere) return databases.openValues(false);
+async function openValues(databases: StateDatabases, mustExist: boolean): Promise<CompactableStore> {
+  if (mustExist) return databases.openValues(false);
   if (databases.mayCreate) return databases.openValues(true);
   return databases.hasValues() ? databases.openValues(false) : new MemoryStore(new MemoryContent());
 }

@@ -16,9 +16,9 @@ import {
 import {
   decodeBatch,
   type Done,
-  type Moment,
+  type ClockReading,
   NO_LEADER,
-  type QueuesToTend,
+  type DueQueueWork,
   type Rights,
   type SnapshotInstaller,
   type SnapshotReader,
@@ -150,11 +150,11 @@ export class WitnessState implements StateMachine {
     return 'absent';
   }
 
-  queuesToTend(): QueuesToTend {
+  queuesToTend(): DueQueueWork {
     return { queues: [], schedules: [] };
   }
 
-  revisionAt(request: RevisionAtRequest, _now: Moment, done: Done<RevisionAt>): void {
+  revisionAt(request: RevisionAtRequest, _now: ClockReading, done: Done<RevisionAt>): void {
     this.refuseLater(request, done);
   }
 

@@ -3,15 +3,15 @@
  * (ARCHITECTURE, "The state"). A read checks the active layer, the frozen layer, the cache, and then the disk.
  */
 import type { Revision } from '@kvd/protocol';
-import { compareText, placeIn } from '../../bytes/bytes.js';
+import { compareText, lowerBoundIn } from '../../bytes/bytes.js';
 import type { StoreOp } from '../../database/ordered-store.js';
-import { areIn, type Victims } from '../apply/victims.js';
+import { isDeletedIn, type DeleteSet } from '../apply/delete-set.js';
 import type { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
-import { isIn, type TextRange } from './key-range.js';
+import { isIn, type KeyStringRange } from './key-range.js';
 import { type KvRecord, storedOf } from './kv-record.js';
 import { RecordCache } from './record-cache.js';
 import { generationPrefix, kvKey, type StateHead, stateKey } from './state-records.js';
-import { hasNewValue, valueOp } from './values-apart.js';
+import { hasNewValue, valueOp } from './out-of-line-values.js';
 
 /** Sorting a layer's keys costs as much as this many full passes over them. */
 const PASSES_MAX = 16;
@@ -23,7 +23,7 @@ export class Layer {
   private order: KeyOrder | null = null;
   private passes = 0;
   /** Keys that were deleted in bulk. If a key is also in `records`, that entry is newer. */
-  readonly deleted: Victims[] = [];
+  readonly deleted: DeleteSet[] = [];
 
   get size(): number {
     return this.deleted.reduce((size, { length }) => size + length, this.records.size);
@@ -32,7 +32,7 @@ export class Layer {
   get(key: string): KvRecord | null | undefined {
     const record = this.records.get(key);
     if (record !== undefined || this.deleted.length === 0) return record;
-    return areIn(this.deleted, key) ? null : undefined;
+    return isDeletedIn(this.deleted, key) ? null : undefined;
   }
 
   set(key: string, record: KvRecord | null): void {
@@ -41,20 +41,20 @@ export class Layer {
   }
 
   /** The keys in a range that were set or deleted individually, in scan order. */
-  keysIn({ from, to }: TextRange, reverse: boolean): Generator<string> {
+  keysIn({ from, to }: KeyStringRange, reverse: boolean): Generator<string> {
     this.order ??= new KeyOrder(this.records.keys());
     return this.order.keysIn(from, to, reverse);
   }
 
-  delete(victims: Victims): void {
+  delete(deleteSet: DeleteSet): void {
     const { records } = this;
-    if (victims.length < records.size) for (const key of victims.keys) records.delete(key);
-    else for (const key of records.keys()) if (victims.indexOf(key) >= 0) records.delete(key);
-    this.deleted.push(victims);
+    if (deleteSet.length < records.size) for (const key of deleteSet.keys) records.delete(key);
+    else for (const key of records.keys()) if (deleteSet.indexOf(key) >= 0) records.delete(key);
+    this.deleted.push(deleteSet);
   }
 
   /** The keys in the range that were set or deleted individually, in any order. */
-  *changedIn(range: TextRange): Generator<readonly [key: string, record: KvRecord | null]> {
+  *changedIn(range: KeyStringRange): Generator<readonly [key: string, record: KvRecord | null]> {
     if (this.order === null && this.passes < PASSES_MAX) {
       this.passes += 1;
       for (const change of this.records) if (isIn(change[0], range)) yield change;
@@ -169,21 +169,21 @@ class KeyOrder {
   *keysIn(from: string, to: string, reverse: boolean): Generator<string> {
     this.sortAdded();
     const step = reverse ? -1 : 1;
-    const places = this.lists.map((list) => {
-      const first = placeIn(list, from);
+    const cursors = this.lists.map((list) => {
+      const first = lowerBoundIn(list, from);
       // A range may end before it begins.
-      const end = to === '' ? list.length : Math.max(first, placeIn(list, to));
+      const end = to === '' ? list.length : Math.max(first, lowerBoundIn(list, to));
       return reverse ? { list, at: end - 1, end: first - 1 } : { list, at: first, end };
     });
     for (;;) {
       let next: string | undefined;
-      for (const { list, at, end } of places) {
+      for (const { list, at, end } of cursors) {
         const key = at === end ? undefined : list[at];
         if (key !== undefined && (next === undefined || compareText(key, next) * step < 0)) next = key;
       }
       if (next === undefined) return;
-      for (const place of places)
-        if (place.at !== place.end && place.list[place.at] === next) place.at += step;
+      for (const cursor of cursors)
+        if (cursor.at !== cursor.end && cursor.list[cursor.at] === next) cursor.at += step;
       yield next;
     }
   }

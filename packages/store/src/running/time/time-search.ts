@@ -3,24 +3,24 @@
  * each part, and then the parts around that time.
  */
 import type { Revision } from '@kvd/protocol';
-import { Reckoning, type Stamp } from './reckoning.js';
+import { TimeIndex, type ClockStamp } from './time-index.js';
 
 /** A log divided into parts, in ascending order. */
-interface StampedParts<S extends Stamp> {
+interface StampedParts<S extends ClockStamp> {
   readonly count: number;
   /** Returns undefined if the part has no timestamp. */
   first(part: number): Promise<S | undefined>;
   all(part: number): Promise<PartStamps<S>>;
 }
 
-interface PartStamps<S extends Stamp> {
+interface PartStamps<S extends ClockStamp> {
   readonly stamps: readonly S[];
   /** The reading of another clock at the end of the part, if known. */
-  readonly other?: Stamp | undefined;
+  readonly other?: ClockStamp | undefined;
 }
 
 /** The timestamps found around the requested time. */
-interface TimesAround<S extends Stamp> {
+interface TimeSearchResult<S extends ClockStamp> {
   /** In ascending order. Far from the requested time, most are omitted. */
   readonly stamps: readonly S[];
   /** When these changes were made. */
@@ -30,11 +30,11 @@ interface TimesAround<S extends Stamp> {
 }
 
 /** @param now the client's current clock reading. If undefined, that of the last part is used */
-export async function searchByTime<S extends Stamp>(
+export async function searchByTime<S extends ClockStamp>(
   parts: StampedParts<S>,
-  now: Stamp | undefined,
+  now: ClockStamp | undefined,
   atMs: number,
-): Promise<TimesAround<S>> {
+): Promise<TimeSearchResult<S>> {
   const read = new Map<number, PartStamps<S>>();
   const firsts: (readonly S[])[] = [];
   for (let part = 0; part < parts.count; part += 1) {
@@ -47,14 +47,14 @@ export async function searchByTime<S extends Stamp>(
     const known = firsts.map((first, part) => read.get(part)?.stamps ?? first);
     const others = [...read].sort(([a], [b]) => a - b).flatMap(([, { other }]) => other ?? []);
     const stamps = known.flat();
-    const reckoning = new Reckoning(stamps, now === undefined ? others : [...others, now]);
-    const found = reckoning.changesAt(atMs);
+    const timeIndex = new TimeIndex(stamps, now === undefined ? others : [...others, now]);
+    const found = timeIndex.changesAt(atMs);
     const partOf = known.flatMap((each, part) => each.map(() => part));
     // The following part shows how long there were no changes.
     wanted = found
       .flatMap((index) => [partOf[index] ?? 0, (partOf[index] ?? 0) + 1])
       .filter((part) => part < parts.count && !read.has(part));
-    if (wanted.length === 0) return { stamps, timesMs: reckoning.timesMs, found };
+    if (wanted.length === 0) return { stamps, timesMs: timeIndex.timesMs, found };
   }
 }
 
@@ -62,7 +62,7 @@ export async function searchByTime<S extends Stamp>(
  * Builds the message that the time is ambiguous between these revisions. A null `madeMs` means that the revision's time
  * is unknown.
  */
-export function uncertainText(
+export function ambiguousTimeMessage(
   atMs: number,
   choices: readonly { readonly revision: Revision; readonly madeMs: number | null }[],
 ): string {

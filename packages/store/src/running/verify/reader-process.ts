@@ -11,10 +11,10 @@ import { createInterface } from 'node:readline';
 import { StoreError } from '../../errors.js';
 
 /** Called with what is being waited for and the time waited so far, and with null once the disk has responded. */
-export type OnWait = (reason: string | null, waitedMs?: number) => void;
+export type DiskWaitListener = (reason: string | null, waitedMs?: number) => void;
 
-export interface Patience {
-  readonly onWait?: OnWait | undefined;
+export interface DiskWaitOptions {
+  readonly onWait?: DiskWaitListener | undefined;
   /** Aborts the wait: the waiting operation throws the signal's reason. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -23,14 +23,14 @@ export interface Patience {
  * `done`: the process ran to completion. `crashed`: it died of an internal fault. `stopped`: something else terminated
  * it, or it timed out without output.
  */
-export interface Ended {
+export interface ReaderProcessExit {
   readonly type: 'done' | 'crashed' | 'stopped';
   readonly wasSilent: boolean;
   /** Human-readable reason; empty for `done`. */
   readonly how: string;
 }
 
-export interface Reading extends Patience {
+export interface ReaderProcessOptions extends DiskWaitOptions {
   readonly program?: string;
   readonly args: readonly string[];
   /** The process is killed when it has printed nothing for this long. */
@@ -39,11 +39,11 @@ export interface Reading extends Patience {
 }
 
 /** A step that takes longer than this is reported to `onWait`. */
-const STEP_MS = 10_000;
+const SLOW_STEP_MS = 10_000;
 const STDERR_CHARS_MAX = 64 * 1024;
-const HOW_CHARS_MAX = 200;
+const REASON_CHARS_MAX = 200;
 /** Signals that indicate a crash. Other signals come from an operator, or from a system that is out of memory. */
-const CRASHES: readonly (NodeJS.Signals | null)[] = [
+const CRASH_SIGNALS: readonly (NodeJS.Signals | null)[] = [
   'SIGABRT',
   'SIGSEGV',
   'SIGBUS',
@@ -54,7 +54,7 @@ const CRASHES: readonly (NodeJS.Signals | null)[] = [
 /**
  * Messages of a process that ran out of memory, threads or file descriptors. LevelDB and Node.js abort in that case.
  */
-export const LACKS =
+export const RESOURCE_EXHAUSTION =
   /out of memory|heap limit|allocation failed|bad_alloc|cannot allocate|temporarily unavailable|too many open files|EAGAIN|EMFILE|ENFILE|ENOMEM/i;
 
 /** Children to kill on exit: they may be blocked in a system call that closing stdin does not interrupt. */
@@ -64,8 +64,8 @@ process.on('exit', () => {
 });
 
 /** @throws StoreError io: the program cannot be started at all; or the signal's reason, on abort */
-export async function readInProcess(reading: Reading): Promise<Ended> {
-  const { program = process.execPath, args, silentMsMax, onLine, onWait, signal } = reading;
+export async function runReaderProcess(options: ReaderProcessOptions): Promise<ReaderProcessExit> {
+  const { program = process.execPath, args, silentMsMax, onLine, onWait, signal } = options;
   signal?.throwIfAborted();
   const { NODE_OPTIONS: _, ...env } = process.env;
   let child: ChildProcessWithoutNullStreams;
@@ -78,20 +78,20 @@ export async function readInProcess(reading: Reading): Promise<Ended> {
     failed.catch(() => undefined);
   } catch (error) {
     const how = error instanceof Error ? error.message : String(error);
-    if (LACKS.test(how)) return { type: 'stopped', wasSilent: false, how };
+    if (RESOURCE_EXHAUSTION.test(how)) return { type: 'stopped', wasSilent: false, how };
     throw new StoreError('io', `the disk cannot be read in a process of its own: ${how}`);
   }
   const end = (): boolean => child.kill('SIGKILL');
   running.add(child);
   signal?.addEventListener('abort', end);
   let at = 'the data directory';
-  let isTold = false;
+  let isWaitReported = false;
   const slow = setTimeout(() => {
-    isTold = true;
-    onWait?.(`${at} is not read yet`, STEP_MS);
-  }, STEP_MS);
+    isWaitReported = true;
+    onWait?.(`${at} is not read yet`, SLOW_STEP_MS);
+  }, SLOW_STEP_MS);
   let wasSilent = false;
-  const silence = setTimeout(() => {
+  const watchdog = setTimeout(() => {
     wasSilent = true;
     end();
   }, silentMsMax);
@@ -102,12 +102,12 @@ export async function readInProcess(reading: Reading): Promise<Ended> {
   child.stdin.on('error', () => undefined);
   createInterface({ input: child.stdout }).on('line', (text) => {
     const line = parse(text);
-    silence.refresh();
+    watchdog.refresh();
     if (typeof line['at'] === 'string') {
       ({ at } = line);
       slow.refresh();
-      if (isTold) onWait?.(null);
-      isTold = false;
+      if (isWaitReported) onWait?.(null);
+      isWaitReported = false;
     }
     onLine(line);
   });
@@ -115,18 +115,20 @@ export async function readInProcess(reading: Reading): Promise<Ended> {
     child.once('close', (...how) => resolve(how)),
   );
   clearTimeout(slow);
-  clearTimeout(silence);
+  clearTimeout(watchdog);
   running.delete(child);
   signal?.removeEventListener('abort', end);
   signal?.throwIfAborted();
   if (code === 0) return { type: 'done', wasSilent, how: '' };
-  const words = stderr.split('\n').find((line) => /error|assert/i.test(line) || LACKS.test(line)) ?? '';
-  const isCrash = (killedBy === null || CRASHES.includes(killedBy)) && !LACKS.test(stderr);
+  const errorLine =
+    stderr.split('\n').find((line) => /error|assert/i.test(line) || RESOURCE_EXHAUSTION.test(line)) ?? '';
+  const isCrash =
+    (killedBy === null || CRASH_SIGNALS.includes(killedBy)) && !RESOURCE_EXHAUSTION.test(stderr);
   const how = wasSilent ? `${at} was not read` : `${killedBy ?? `exit code ${code}`}`;
   return {
     type: isCrash ? 'crashed' : 'stopped',
     wasSilent,
-    how: words === '' ? how : `${how}: ${words.slice(0, HOW_CHARS_MAX)}`,
+    how: errorLine === '' ? how : `${how}: ${errorLine.slice(0, REASON_CHARS_MAX)}`,
   };
 }
 

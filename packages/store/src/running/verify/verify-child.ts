@@ -5,10 +5,10 @@
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import type { StorePart, Verdict } from '../directory/directory-disk.js';
+import type { StorePart, VerificationResult } from '../directory/directory-disk.js';
 import { DirectoryError, damaged, StoreError } from '../../errors.js';
-import { type Patience, readInProcess } from './reader-process.js';
-import { type Check, type Report, Verification } from './verification.js';
+import { type DiskWaitOptions, runReaderProcess } from './reader-process.js';
+import { type CheckOutcome, type PartCheckReport, Verification } from './verification.js';
 
 /** The compiled file, even when this module runs from source. */
 const MAIN = fileURLToPath(new URL('../../../dist/running/verify/verify-main.js', import.meta.url));
@@ -30,7 +30,7 @@ const SMALL_FILES = [
 const PAUSE_MS = 1_000;
 
 /** The task that the child runs (verify-main.ts). */
-export type Task = 'start' | 'records' | 'files' | 'tables' | 'disk';
+export type VerifyTask = 'start' | 'records' | 'files' | 'tables' | 'disk';
 
 /**
  * Verifies parts, retrying until there is a verdict (verification.ts).
@@ -39,17 +39,17 @@ export type Task = 'start' | 'records' | 'files' | 'tables' | 'disk';
 export async function verifyInChild(
   directory: string,
   parts: readonly StorePart[],
-  patience: Patience = {},
+  waitOptions: DiskWaitOptions = {},
   {
     task = 'start',
     heapMib = HEAP_MIB_MAX,
   }: { readonly task?: 'start' | 'records'; readonly heapMib?: number } = {},
-): Promise<Verdict> {
-  const { onWait, signal } = patience;
+): Promise<VerificationResult> {
+  const { onWait, signal } = waitOptions;
   const verification = new Verification({
     silentMsMax: SILENT_MS_MAX,
     run: (some, how, silentMsMax) =>
-      runChild(directory, how === 'files' ? how : task, some, { ...patience, silentMsMax, heapMib }),
+      runChild(directory, how === 'files' ? how : task, some, { ...waitOptions, silentMsMax, heapMib }),
     pause: (ms) => setTimeout(ms, undefined, { signal }),
     onWait: (reason) => onWait?.(reason),
   });
@@ -70,7 +70,7 @@ export async function checkTablesInChild(directory: string, signal: AbortSignal)
   const verdict = reports.find(({ kind }) => kind !== undefined);
   if (verdict === undefined) throw new StoreError('io', `the tables were not all read (${how})`);
   if (verdict.kind !== 'damaged') return;
-  await mustAnswer(directory, { signal });
+  await assertDiskResponds(directory, { signal });
   throw damaged(`state/: ${verdict.reason}`);
 }
 
@@ -78,13 +78,13 @@ export async function checkTablesInChild(directory: string, signal: AbortSignal)
  * Waits until the disk proves responsive: it accepts a synced write, and some file can be read.
  * @throws StoreError away: the disk fails this probe
  */
-export async function mustAnswer(directory: string, patience: Patience): Promise<void> {
+export async function assertDiskResponds(directory: string, waitOptions: DiskWaitOptions): Promise<void> {
   for (;;) {
-    const options = { ...patience, silentMsMax: SILENT_MS_MAX };
+    const options = { ...waitOptions, silentMsMax: SILENT_MS_MAX };
     const { reports, how } = await runChild(directory, 'disk', ['log'], options);
     if (reports.some(({ kind }) => kind !== undefined)) return;
-    patience.onWait?.(`the disk was not tried (${how})`);
-    await setTimeout(PAUSE_MS, undefined, { signal: patience.signal });
+    waitOptions.onWait?.(`the disk was not tried (${how})`);
+    await setTimeout(PAUSE_MS, undefined, { signal: waitOptions.signal });
   }
 }
 
@@ -93,11 +93,17 @@ export async function mustAnswer(directory: string, patience: Patience): Promise
  * including its signal handlers. `cat` starts faster than Node.js. Its errors do not matter, because the same files are
  * read again.
  */
-export async function untilItAnswers(directory: string, patience: Patience): Promise<void> {
+export async function waitUntilDiskResponds(directory: string, waitOptions: DiskWaitOptions): Promise<void> {
   const args = SMALL_FILES.map((name) => join(directory, name));
-  const reading = { ...patience, program: 'cat', args, silentMsMax: SILENT_MS_MAX, onLine: () => undefined };
+  const reading = {
+    ...waitOptions,
+    program: 'cat',
+    args,
+    silentMsMax: SILENT_MS_MAX,
+    onLine: () => undefined,
+  };
   try {
-    while ((await readInProcess(reading)).wasSilent);
+    while ((await runReaderProcess(reading)).wasSilent);
   } catch (error) {
     // There is no `cat`.
     if (!(error instanceof StoreError)) throw error;
@@ -106,16 +112,16 @@ export async function untilItAnswers(directory: string, patience: Patience): Pro
 
 async function runChild(
   directory: string,
-  task: Task,
+  task: VerifyTask,
   parts: readonly StorePart[],
-  options: Patience & { readonly silentMsMax: number; readonly heapMib?: number },
-): Promise<Check> {
-  const reports: Report[] = [];
+  options: DiskWaitOptions & { readonly silentMsMax: number; readonly heapMib?: number },
+): Promise<CheckOutcome> {
+  const reports: PartCheckReport[] = [];
   const { heapMib = HEAP_MIB_MAX } = options;
-  const { wasSilent, how } = await readInProcess({
+  const { wasSilent, how } = await runReaderProcess({
     ...options,
     args: [`--max-old-space-size=${heapMib}`, MAIN, directory, task, ...parts],
-    onLine: (line) => reports.push(line as Report),
+    onLine: (line) => reports.push(line as PartCheckReport),
   });
   for (const { part, kind, reason = '' } of reports) {
     if (kind === 'locked') throw new DirectoryError(kind, `${directory} is in use by another process`);

@@ -8,7 +8,7 @@ import type { Done } from '@kvd/replica';
 import { sealedCrc } from '../../bytes/sealed.js';
 import { forEachPair, type OrderedStore } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
-import { checkedEntry, loadLog, lostEnd } from '../log/log-loader.js';
+import { checkedEntry, loadLog, lostTailError } from '../log/log-loader.js';
 import { entryKey, type Marker } from '../log/log-records.js';
 
 /** Count and checksum of the entries of one write: as listed in its marker, and as found. */
@@ -37,7 +37,7 @@ export function verifyLog(
     (error, loaded) => {
       if (error !== null || loaded === null) return done(error, null);
       const { series, recovered } = loaded;
-      const lost = lostEnd(loaded, acknowledged);
+      const lost = lostTailError(loaded, acknowledged);
       if (lost !== null) return done(lost, null);
       let found = 0;
       const range = { gte: entryKey(recovered.cutThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };

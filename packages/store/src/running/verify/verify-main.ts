@@ -23,14 +23,14 @@ import {
   stateWasChecked,
   checkTables,
 } from '../../leveldb/index.js';
-import { DiskAheadFile } from '../log/ahead-file.js';
+import { DiskWalFile } from '../log/wal-file.js';
 import { DiskSideFile } from '../log/side-file.js';
 import { asPromise } from '../../as-promise.js';
-import { checkReadable, isUnreadable } from '../../readable.js';
-import { LACKS } from './reader-process.js';
-import { tryDisk } from './try-disk.js';
-import type { Task } from './verify-child.js';
-import type { Report } from './verification.js';
+import { checkReadable, isUnreadable } from '../../read-retry.js';
+import { RESOURCE_EXHAUSTION } from './reader-process.js';
+import { probeDisk } from './probe-disk.js';
+import type { VerifyTask } from './verify-child.js';
+import type { PartCheckReport } from './verification.js';
 import { verifyLogPart, verifyStatePart } from './verify-parts.js';
 
 /**
@@ -39,12 +39,12 @@ import { verifyLogPart, verifyStatePart } from './verify-parts.js';
  * once, whatever its size.
  */
 const WHOLE_STATE_BYTES_MAX = 16 * 1024 * 1024;
-const ALIVE_MS = 5_000;
+const HEARTBEAT_MS = 5_000;
 /**
  * The pause after each table, as a multiple of the time that it took to read. This leaves the disk to the running
  * replica for four fifths of the time.
  */
-const REST = 4;
+const PAUSE_FACTOR = 4;
 /**
  * File system errors that indicate damage: a file is missing, is not a regular file, or is shorter than LevelDB expects
  * (reading a mapped table past its end is an invalid argument). All other errors concern the disk or its limits. An
@@ -52,7 +52,7 @@ const REST = 4;
  */
 const DAMAGE = /no such file|invalid argument|is a directory|not a directory/i;
 
-const [directory, task, ...parts] = process.argv.slice(2) as [string, Task, ...StorePart[]];
+const [directory, task, ...parts] = process.argv.slice(2) as [string, VerifyTask, ...StorePart[]];
 
 // The parent has exited, and its successor may be waiting for the directory. Stdin is used for nothing else.
 const onOrphaned = (): void => process.exit(1);
@@ -60,48 +60,48 @@ process.stdin.on('close', onOrphaned).resume();
 // Ctrl-C reaches the whole process group. The parent decides when the child exits.
 process.on('SIGINT', () => {});
 
-function report(line: Report | { readonly at?: string }): void {
+function report(line: PartCheckReport | { readonly at?: string }): void {
   process.stdout.write(`${JSON.stringify(line)}\n`);
 }
 
 /** Reports the path that is read next, in case the read takes long. */
-function reads(path: string): void {
+function reportReading(path: string): void {
   report({ at: relative(directory, path) });
 }
 
 async function verifyPart(part: StorePart): Promise<void> {
   const folder = join(directory, part);
-  if (task === 'files' || task === 'tables') return checkFiles(part, task === 'tables' ? REST : 0);
-  const isWhole = part === 'state' && (task === 'records' || mustCheckState(folder) || isSmall());
+  if (task === 'files' || task === 'tables') return checkFiles(part, task === 'tables' ? PAUSE_FACTOR : 0);
+  const isFullCheck = part === 'state' && (task === 'records' || mustCheckState(folder) || isSmall());
   if (task === 'start') await checkFiles(part, 0);
-  reads(folder);
+  reportReading(folder);
   const store = await (part === 'state'
     ? openStateStore(directory, { createIfMissing: false, mayCreate: false })
     : LevelStore.open(folder, levelOptions('log')));
   await asPromise<void>((done) => {
-    if (part === 'state') verifyStatePart(store, isWhole, done);
-    else verifyLogPart(store, { read: readSide }, new DiskAheadFile(folder), done);
+    if (part === 'state') verifyStatePart(store, isFullCheck, done);
+    else verifyLogPart(store, { read: readSide }, new DiskWalFile(folder), done);
   });
   await new Promise<void>((resolve) => store.close(() => resolve()));
-  if (isWhole) stateWasChecked(folder);
+  if (isFullCheck) stateWasChecked(folder);
 }
 
 /**
  * Reads all files before LevelDB opens the database. On an unreadable page, LevelDB crashes the process or silently
  * drops the rest of the file.
  */
-async function checkFiles(part: StorePart, rest: number): Promise<void> {
+async function checkFiles(part: StorePart, pauseFactor: number): Promise<void> {
   for (const name of part === 'log' ? [part] : [part, 'values']) {
     const folder = join(directory, name);
     if (name === 'values' && !existsSync(join(folder, 'CURRENT'))) continue;
-    reads(join(folder, 'CURRENT'));
+    reportReading(join(folder, 'CURRENT'));
     // A flipped bit in a table of the log matters only where a record is. The records have checksums of their own.
     const isLog = part === 'log' && task === 'start';
-    if (!isLog) await checkTables(folder, rest, (table) => reads(join(folder, table)));
+    if (!isLog) await checkTables(folder, pauseFactor, (table) => reportReading(join(folder, table)));
     // The WAL files of an open database may be created and deleted at any time.
     const files = task === 'tables' ? [] : liveWriteAheadFiles(folder);
     for (const file of [...(isLog ? liveTables(folder) : []), ...files]) {
-      reads(join(folder, file));
+      reportReading(join(folder, file));
       checkReadable(`${name}/${file}`, join(folder, file));
       // Yield, so that the heartbeat timer can fire.
       await setImmediate();
@@ -110,7 +110,7 @@ async function checkFiles(part: StorePart, rest: number): Promise<void> {
 }
 
 function readSide(): number {
-  reads(join(directory, 'acknowledged'));
+  reportReading(join(directory, 'acknowledged'));
   const side = new DiskSideFile(join(directory, 'acknowledged'));
   try {
     return side.read();
@@ -120,7 +120,7 @@ function readSide(): number {
 }
 
 /** True if the error was thrown by our own code for a malformed record, not by the disk or LevelDB. */
-function isOurs(error: unknown): boolean {
+function isDecodeError(error: unknown): boolean {
   return !(error instanceof StoreError) && error instanceof Error && !('errno' in error);
 }
 
@@ -134,26 +134,27 @@ function sizeOf(path: string): number {
 }
 
 async function main(): Promise<void> {
-  const alive = setInterval(() => report({}), ALIVE_MS);
+  const heartbeat = setInterval(() => report({}), HEARTBEAT_MS);
   if (task === 'tables') setPriority(constants.priority.PRIORITY_LOW);
   for (const part of parts) {
-    reads(join(directory, part));
+    reportReading(join(directory, part));
     try {
-      if (task === 'disk') tryDisk(directory, true);
+      if (task === 'disk') probeDisk(directory, true);
       else await verifyPart(part);
       report({ part, kind: 'ok' });
     } catch (error) {
       const failure = asStoreError(error);
       const { kind, message } = failure;
       // Exit without a verdict, so that the caller investigates further.
-      if (kind === 'io' && (LACKS.test(message) || isUnreadable(failure))) throw error;
-      const isDamage = kind === 'damaged' || (kind === 'io' && (DAMAGE.test(message) || isOurs(error)));
+      if (kind === 'io' && (RESOURCE_EXHAUSTION.test(message) || isUnreadable(failure))) throw error;
+      const isDamage =
+        kind === 'damaged' || (kind === 'io' && (DAMAGE.test(message) || isDecodeError(error)));
       report({ part, kind: isDamage ? 'damaged' : kind, reason: message });
       // If the log is damaged, the state is quarantined too, so it need not be checked.
       if (part === 'log') break;
     }
   }
-  clearInterval(alive);
+  clearInterval(heartbeat);
 }
 
 if (parts.length > 0) await main();

@@ -5,9 +5,9 @@
 import type { Done } from '@kvd/replica';
 import type { OrderedStore } from '../../database/ordered-store.js';
 import { asStoreError } from '../../errors.js';
-import type { AheadFile } from '../log/ahead-file.js';
+import type { WalFile } from '../log/wal-file.js';
 import type { SideFile } from '../log/side-file.js';
-import { WriteAhead } from '../log/write-ahead.js';
+import { WriteAheadLog } from '../log/write-ahead-log.js';
 import { loadState, scrubState } from '../state/state-loader.js';
 import { verifyLog } from './verify-log.js';
 
@@ -15,7 +15,7 @@ import { verifyLog } from './verify-log.js';
 export function verifyLogPart(
   store: OrderedStore,
   side: Pick<SideFile, 'read'>,
-  ahead: AheadFile | undefined,
+  walFile: WalFile | undefined,
   done: Done<void>,
 ): void {
   let acknowledged: number;
@@ -25,7 +25,7 @@ export function verifyLogPart(
     store.defer(() => done(asStoreError(error), undefined));
     return;
   }
-  new WriteAhead(store, ahead).replay((failure) => {
+  new WriteAheadLog(store, walFile).replay((failure) => {
     if (failure !== null) return done(failure, undefined);
     verifyLog(store, acknowledged, (error) => done(error, undefined));
   });

@@ -15,7 +15,7 @@ import { request } from './http.js';
 const KVD = fileURLToPath(new URL('../../../../../bin/kvd', import.meta.url));
 const HOST = '127.0.0.1';
 const POLL_MS = 25;
-const ASK_MS = 1_000;
+const STATUS_TIMEOUT_MS = 1_000;
 /** kvd exits within 5 s of SIGTERM. This leaves a margin for a busy machine. */
 const STOP_MS = 10_000;
 const LOG_TAIL_LINES = 2;
@@ -110,11 +110,11 @@ export class DrillCluster {
   start(id: number, dial = ''): void {
     if (this.isRunning(id)) throw new Error(`replica ${id} runs already`);
     const others = this.ids.filter((other) => other !== id).map((other) => this.address(other));
-    const wayIn =
+    const peerFlags =
       id <= this.founders
         ? ['--peers', this.peers]
         : ['--join', others.join(','), '--listen', this.address(id)];
-    const args = [KVD, '--id', String(id), ...wayIn, '--data', this.dataDir(id)];
+    const args = [KVD, '--id', String(id), ...peerFlags, '--data', this.dataDir(id)];
     if (dial !== '') args.push('--dial', dial);
     // Inherited KVD_ variables are meant for other replicas. The log level is fixed because drills inspect the log.
     const inherited = Object.fromEntries(
@@ -174,14 +174,17 @@ export class DrillCluster {
   async states(ids: readonly number[] = this.ids): Promise<ReplicaState[]> {
     const awake = ids.filter((id) => this.isRunning(id) && !this.paused.has(id));
     const replies = await Promise.all(
-      awake.map((id) => request(this.address(id), { path: '/v1/status' }, ASK_MS)),
+      awake.map((id) => request(this.address(id), { path: '/v1/status' }, STATUS_TIMEOUT_MS)),
     );
     return replies.filter(({ status }) => status === 200).map(({ body }) => JSON.parse(body) as ReplicaState);
   }
 
   /** Returns true if all these replicas respond and satisfy the predicate. */
-  async areAll(isSo: (state: ReplicaState) => boolean, ids: readonly number[] = this.ids): Promise<boolean> {
-    return (await this.states(ids)).filter(isSo).length === ids.length;
+  async areAll(
+    predicate: (state: ReplicaState) => boolean,
+    ids: readonly number[] = this.ids,
+  ): Promise<boolean> {
+    return (await this.states(ids)).filter(predicate).length === ids.length;
   }
 
   /** Returns everything that a replica has written to stdout and stderr since its first start. */
@@ -195,9 +198,9 @@ export class DrillCluster {
   }
 
   /** Polls the predicate. Returns false on timeout, or if a process exits unexpectedly. */
-  async waitFor(timeoutMs: number, isSo: Test): Promise<boolean> {
+  async waitFor(timeoutMs: number, predicate: Test): Promise<boolean> {
     const deadlineMs = performance.now() + timeoutMs;
-    while (!(await isSo())) {
+    while (!(await predicate())) {
       if (performance.now() > deadlineMs || this.surprises.length > 0) return false;
       await sleep(POLL_MS);
     }
@@ -208,8 +211,8 @@ export class DrillCluster {
    * Like waitFor().
    * @throws Error instead of returning false
    */
-  async expect(timeoutMs: number, isSo: Test, complaint: () => string): Promise<void> {
-    if (!(await this.waitFor(timeoutMs, isSo))) throw new Error(this.surprises[0] ?? complaint());
+  async expect(timeoutMs: number, predicate: Test, failureMessage: () => string): Promise<void> {
+    if (!(await this.waitFor(timeoutMs, predicate))) throw new Error(this.surprises[0] ?? failureMessage());
   }
 
   async close(): Promise<void> {

@@ -17,7 +17,7 @@ const HELD_BYTES_MAX = 4 * 1024 * 1024;
 const NARROW_BYTES_MAX = 64 * 1024;
 
 /** What happens to the bytes on a link. */
-export type Condition =
+export type LinkCondition =
   | { readonly type: 'open' }
   /** Nothing passes. Connections stay open, and new ones get no response. */
   | { readonly type: 'held' }
@@ -26,7 +26,7 @@ export type Condition =
   /** Each connection is limited to this many bytes per second. */
   | { readonly type: 'narrow'; readonly bytesPerS: number };
 
-export const OPEN: Condition = { type: 'open' };
+export const OPEN: LinkCondition = { type: 'open' };
 
 /** The counters that a proxy keeps of the faults it has injected. */
 export const EFFECTS = {
@@ -37,9 +37,9 @@ export const EFFECTS = {
 export type Effect = keyof typeof EFFECTS;
 
 export class LinkProxy {
-  condition: Condition = OPEN;
+  condition: LinkCondition = OPEN;
   readonly effects = { held: 0, late: 0, reset: 0 };
-  readonly pairs = new Set<Pair>();
+  readonly pairs = new Set<ProxiedConnection>();
 
   private constructor(
     private readonly server: Server,
@@ -48,7 +48,7 @@ export class LinkProxy {
     readonly random: () => number,
     readonly isForAll: boolean,
   ) {
-    server.on('connection', (socket) => this.pairs.add(new Pair(this, socket)));
+    server.on('connection', (socket) => this.pairs.add(new ProxiedConnection(this, socket)));
   }
 
   /** Listens on a free loopback port. `whom` selects the connections that are affected. */
@@ -66,7 +66,7 @@ export class LinkProxy {
     return `${HOST}:${(this.server.address() as AddressInfo).port}`;
   }
 
-  set(condition: Condition): void {
+  set(condition: LinkCondition): void {
     this.condition = condition;
     for (const { pumps } of this.pairs) for (const pump of pumps) pump.proceed();
   }
@@ -87,7 +87,7 @@ export class LinkProxy {
 }
 
 /** An incoming connection and its upstream connection. */
-class Pair {
+class ProxiedConnection {
   /** True if the link condition applies to this connection. Determined from its first bytes, before any response. */
   isSubject: boolean;
   /** One for each direction. */
@@ -105,7 +105,7 @@ class Pair {
     this.pumps = [new Pump(this, near, far), new Pump(this, far, near)];
   }
 
-  get condition(): Condition {
+  get condition(): LinkCondition {
     return this.isSubject ? this.proxy.condition : OPEN;
   }
 
@@ -126,7 +126,7 @@ class Pump {
   private timer: NodeJS.Timeout | undefined;
 
   constructor(
-    private readonly pair: Pair,
+    private readonly pair: ProxiedConnection,
     private readonly from: Socket,
     private readonly to: Socket,
   ) {
@@ -173,7 +173,7 @@ class Pump {
   }
 
   /** When a chunk that arrives now may be forwarded. Never before an earlier chunk. */
-  private dueMs(condition: Condition, bytes: number): number {
+  private dueMs(condition: LinkCondition, bytes: number): number {
     const now = performance.now();
     if (condition.type === 'narrow')
       return Math.max(this.lastDueMs, now) + (bytes / condition.bytesPerS) * 1000;

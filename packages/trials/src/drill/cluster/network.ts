@@ -2,9 +2,9 @@
  * Controls the network links between the replicas of a drill, with one proxy per ordered pair. A replica sends only on
  * connections that it dialed, so the proxy from a to b carries exactly the messages from a to b.
  */
-import { type Condition, type Effect, LinkProxy, OPEN } from './link-proxy.js';
+import { type LinkCondition, type Effect, LinkProxy, OPEN } from './link-proxy.js';
 
-export const HELD: Condition = { type: 'held' };
+export const HELD: LinkCondition = { type: 'held' };
 
 export class Network {
   private readonly links: { readonly from: number; readonly to: number; readonly proxy: LinkProxy }[] = [];
@@ -34,7 +34,7 @@ export class Network {
   }
 
   /** Sets the condition of the links from each of `from` to each of `to`, in this direction only. */
-  set(from: readonly number[], to: readonly number[], condition: Condition): void {
+  set(from: readonly number[], to: readonly number[], condition: LinkCondition): void {
     for (const a of from) for (const b of to) if (a !== b) this.link(a, b).set(condition);
   }
 

@@ -3,7 +3,7 @@
  * founding.
  */
 import path from 'node:path';
-import { NotBegun } from '../../index.js';
+import { TrialSetupError } from '../../index.js';
 import { messageOf } from '../../words.js';
 import { DrillCluster, freePorts } from './drill-cluster.js';
 
@@ -16,7 +16,7 @@ export class Templates {
 
   constructor(private readonly dir: string) {}
 
-  /** @throws `NotBegun` if the cluster cannot be founded */
+  /** @throws `TrialSetupError` if the cluster cannot be founded */
   async of(replicas: number): Promise<{ readonly dir: string; readonly port: number }> {
     const dir = path.join(this.dir, `founded-${replicas}`);
     const port = this.ports.get(replicas) ?? (await freePorts(replicas));
@@ -38,7 +38,7 @@ async function found(cluster: DrillCluster): Promise<void> {
     );
     await Promise.all(ids.map((id) => cluster.stop(id)));
   } catch (error) {
-    throw new NotBegun(`no cluster of ${ids.length} could be founded: ${messageOf(error)}`);
+    throw new TrialSetupError(`no cluster of ${ids.length} could be founded: ${messageOf(error)}`);
   } finally {
     await cluster.close();
   }

@@ -6,7 +6,7 @@ import { type KvdClient, KvdError } from '@kvd/client';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import type { DrillRow } from '../drill.js';
-import type { Stage } from '../stage.js';
+import type { Stage } from '../drill-context.js';
 
 const HOUR_MS = 3_600_000;
 const MINUTE_MS = 60_000;
@@ -49,7 +49,7 @@ export const CLOCKS: readonly DrillRow[] = [
         await stage.pause(400, 900);
         stage.inject(`the clock of replica ${leader} jumps back to two hours ago`);
         setClocks(stage, [leader], -2 * HOUR_MS);
-        await checkEnd(stage, lease);
+        await checkExpiry(stage, lease);
         stage.inject('all clocks are right again');
         setClocks(stage, stage.ids, 0);
         await stage.pause(100, 400);
@@ -126,7 +126,7 @@ async function grant(kv: KvdClient, prefix: string): Promise<Lease> {
   }
 }
 
-/** On a slow machine the lease may have expired already. checkEnd() verifies that it did not expire early. */
+/** On a slow machine the lease may have expired already. checkExpiry() verifies that it did not expire early. */
 function renew(kv: KvdClient, lease: Lease): Promise<void> {
   const sentMs = performance.now();
   return kv.lease.keepAlive(lease.id).then(() => {
@@ -135,7 +135,7 @@ function renew(kv: KvdClient, lease: Lease): Promise<void> {
 }
 
 /** Waits until the keys of the lease are gone, or long overdue. */
-async function checkEnd(stage: Stage, { heldFromMs, deletions }: Lease): Promise<void> {
+async function checkExpiry(stage: Stage, { heldFromMs, deletions }: Lease): Promise<void> {
   const name = 'no lease ends early, and each ends';
   await stage.cluster.waitFor(
     heldFromMs + LEASE_MS + LATE_MS_MAX - performance.now(),

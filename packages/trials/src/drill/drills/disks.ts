@@ -11,11 +11,11 @@ import {
 } from 'node:fs';
 import path from 'node:path';
 import { request } from '../cluster/http.js';
-import { type DrillRow, NotHere, rounds } from '../drill.js';
+import { type DrillRow, DrillUnsupportedError, rounds } from '../drill.js';
 import { staleScan } from '../load/drill-client.js';
 import { SHARED_PREFIX } from '../load/workload.js';
-import type { Stage } from '../stage.js';
-import { changeMembers, DONE_MS, ofMembers } from './members.js';
+import type { Stage } from '../drill-context.js';
+import { changeMembers, DONE_MS, membersCondition } from './members.js';
 
 const FLIPS = 3;
 const LEAST_BYTES = 1_024;
@@ -73,10 +73,10 @@ export const DISKS: readonly DrillRow[] = [
       await flipBits(stage, victim, 'state');
       await stage.ready(victim);
       await stage.pause(200, 400);
-      const said = stage.cluster.log(victim).length;
+      const logOffset = stage.cluster.log(victim).length;
       await flipBits(stage, victim, 'log');
       await votesAgain(stage, victim, before);
-      const noticed = stage.cluster.log(victim).includes('directory-set-aside', said);
+      const noticed = stage.cluster.log(victim).includes('directory-set-aside', logOffset);
       stage.check(
         'the damage was noticed',
         noticed,
@@ -97,7 +97,7 @@ export const DISKS: readonly DrillRow[] = [
       const disk = diskOf(stage);
       mkdirSync(disk);
       if (spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${SMALL_DISK_MB}m`, 'tmpfs', disk]).status !== 0)
-        throw new NotHere('a small tmpfs cannot be mounted here');
+        throw new DrillUnsupportedError('a small tmpfs cannot be mounted here');
       process.prependOnceListener('exit', () => unmount(stage));
       stage.cluster.homes.set(victim, path.join(disk, `replica-${victim}`));
     },
@@ -180,7 +180,7 @@ async function lacksItsVote(stage: Stage, learner: number): Promise<void> {
  */
 async function waitsForReadmit(stage: Stage, id: number): Promise<void> {
   let note = '';
-  const waits = ofMembers(stage, ({ members }) => {
+  const waits = membersCondition(stage, ({ members }) => {
     note = members.find((member) => member.id === id)?.note ?? note;
     return note.includes('member readmit');
   });
@@ -193,7 +193,7 @@ async function votesAgain(stage: Stage, id: number, before: string): Promise<voi
   let note = 'no answer';
   const isVoter = await stage.cluster.waitFor(
     DONE_MS,
-    ofMembers(stage, ({ members, done }) => {
+    membersCondition(stage, ({ members, done }) => {
       const found = members.find((member) => member.id === id);
       note = found?.note ?? note;
       return found?.role === 'voter' && found.incarnation !== before && done;

@@ -5,7 +5,7 @@
 import type { MemberChange, MembersReport } from '@kvd/protocol';
 import { messageOf } from '../../words.js';
 import { type DrillRow, rounds } from '../drill.js';
-import type { Stage } from '../stage.js';
+import type { Stage } from '../drill-context.js';
 
 /** The exit status of a removed kvd. */
 const REMOVED = 'exit 6';
@@ -76,7 +76,7 @@ async function remove(stage: Stage, id: number, successor?: number): Promise<voi
  */
 async function joinOne(stage: Stage): Promise<number> {
   const id = await stage.cluster.join();
-  const isThere = ofMembers(stage, ({ waiting }) => waiting.some((replica) => replica.id === id));
+  const isThere = membersCondition(stage, ({ waiting }) => waiting.some((replica) => replica.id === id));
   await stage.cluster.expect(DONE_MS, isThere, () => `the leader never heard of replica ${id}`);
   return id;
 }
@@ -101,7 +101,7 @@ export async function changeMembers(stage: Stage, change: MemberChange): Promise
       },
     );
   await cluster.expect(DONE_MS, isTaken, () => missing);
-  const isDone = ofMembers(stage, (report) => {
+  const isDone = membersCondition(stage, (report) => {
     const progress = members.progressOf(change, report, 0);
     missing = progress.stage;
     return progress.isDone;
@@ -113,9 +113,10 @@ export async function changeMembers(stage: Stage, change: MemberChange): Promise
  * Returns a condition that fetches the membership from the leader and applies the predicate. It is false if no replica
  * responds.
  */
-export function ofMembers(
+export function membersCondition(
   { cluster, options }: Stage,
-  isSo: (report: MembersReport) => boolean,
+  predicate: (report: MembersReport) => boolean,
 ): () => Promise<boolean> {
-  return () => new options.members.MembersClient(cluster.endpoints, POLL_MS).ask().then(isSo, () => false);
+  return () =>
+    new options.members.MembersClient(cluster.endpoints, POLL_MS).ask().then(predicate, () => false);
 }

@@ -24,7 +24,7 @@ interface TxnDone {
 
 export type TxnCompletion = (TxnDone & { readonly outcome: 'ok' }) | Failure;
 
-export interface AuditTold {
+export interface AuditResult {
   /** 0 for a scan at the current revision. */
   readonly revision: number;
   /** The highest revision that any client knew when the scan began. */
@@ -44,7 +44,7 @@ class Book<Told> {
 
 export class Ledger {
   readonly books = { transfer: new Book<Transfer>(), add: new Book<TxnDone>() };
-  readonly audits: AuditTold[] = [];
+  readonly audits: AuditResult[] = [];
   /** The revisions of transfers, in the order in which they were acknowledged. */
   readonly known: number[] = [];
   conflicts = 0;
@@ -88,11 +88,11 @@ export class Ledger {
   }
 
   /** Resolves the transactions with an unknown outcome. If the query throws, the outcome stays unknown. */
-  async settle(ask: (name: OperationName) => Promise<OperationOutcome>): Promise<void> {
+  async settle(queryOutcome: (name: OperationName) => Promise<OperationOutcome>): Promise<void> {
     await Promise.allSettled(
       [...this.unsettled].map(async ([name, call]) => {
         const book = this.books[call.op];
-        const outcome = await ask(name);
+        const outcome = await queryOutcome(name);
         if (outcome.status === 'applied' && outcome.result.type === 'txn') {
           if (this.noteDone(call, outcome.result)) book.unknownDone += 1;
         } else if (outcome.status !== 'never') return;
@@ -102,15 +102,15 @@ export class Ledger {
   }
 
   /** Returns false when the transaction met a conflict and did nothing. */
-  private noteDone(call: TxnCall, told: TxnDone): boolean {
-    const { revision, succeeded } = told;
+  private noteDone(call: TxnCall, result: TxnDone): boolean {
+    const { revision, succeeded } = result;
     if (!succeeded) {
       this.conflicts += 1;
       return false;
     }
     if (this.books[call.op].done.has(revision))
       this.findings.push(`two transactions were told that they took revision ${revision}`);
-    if (call.op === 'add') this.books.add.done.set(revision, told);
+    if (call.op === 'add') this.books.add.done.set(revision, result);
     else {
       this.books.transfer.done.set(revision, call);
       this.known.push(revision);

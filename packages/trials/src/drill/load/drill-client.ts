@@ -26,7 +26,7 @@ export interface DrillClient {
   transact(json: string): Promise<TxnCompletion>;
 }
 
-export class RoamingClient implements DrillClient {
+export class FailoverClient implements DrillClient {
   constructor(private readonly kv: KvdClient) {}
 
   async perform(call: DrillCall, revision = 0): Promise<Completion> {
@@ -75,7 +75,7 @@ function failureOf(error: unknown): Failure {
 }
 
 /** A client pinned to one replica. `name` must be unique, because it is the prefix of the idempotency keys. */
-export class FaithfulClient implements DrillClient {
+export class PinnedHttpClient implements DrillClient {
   private mutations = 0;
 
   /**
@@ -130,13 +130,13 @@ export class FaithfulClient implements DrillClient {
   /** Retries a write with the same idempotency key for as long as an earlier attempt may have been applied. */
   private async mutate<const Done>(
     call: HttpCall,
-    understand: (answer: ChangeAnswer) => Done,
+    parse: (answer: MutationResponse) => Done,
   ): Promise<Done | Failure> {
     const idempotencyKey = `${this.name}-${++this.mutations}`;
     const deadlineMs = performance.now() + OPERATION_MS;
     for (let isFirst = true; ; isFirst = false) {
       const reply = await this.attempt(call, { 'Idempotency-Key': idempotencyKey });
-      if (reply.status === 200) return understand(JSON.parse(reply.body));
+      if (reply.status === 200) return parse(JSON.parse(reply.body));
       const error = errorOf(reply);
       if (isFirst && DID_NOTHING.includes(reply.status)) return { outcome: 'fail', error };
       if (performance.now() + RETRY_PAUSE_MS > deadlineMs)
@@ -155,7 +155,7 @@ export class FaithfulClient implements DrillClient {
 const DID_NOTHING: readonly HttpReply['status'][] = ['refused', 429, 503];
 
 /** The fields of the responses to puts, deletes and transactions. */
-interface ChangeAnswer {
+interface MutationResponse {
   readonly revision: number;
   readonly deleted: number;
   readonly succeeded: boolean;

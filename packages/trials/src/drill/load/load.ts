@@ -8,9 +8,15 @@ import { parseTxnJson } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { seededRandom } from '../../random.js';
 import { messageOf } from '../../words.js';
-import { DataJudge, type DataReport } from '../judge/data-judge.js';
+import { DataInvariantChecker, type DataReport } from '../judge/invariant-checker.js';
 import { Ledger } from '../judge/ledger.js';
-import { CONNECT_MS, type DrillClient, FaithfulClient, OPERATION_MS, RoamingClient } from './drill-client.js';
+import {
+  CONNECT_MS,
+  type DrillClient,
+  PinnedHttpClient,
+  OPERATION_MS,
+  FailoverClient,
+} from './drill-client.js';
 import { ClientWatcher, StreamWatcher } from './watchers.js';
 import {
   ACCOUNT_KEYS,
@@ -33,7 +39,7 @@ const THINK_MS = 3;
 const FAILURE_PAUSE_MS = 60;
 const READS: readonly string[] = ['get', 'scan', 'audit'];
 /** Timeout of operations after all faults have been cleared. */
-const ASK_MS = 15_000;
+const FINAL_TIMEOUT_MS = 15_000;
 /** Time for every watcher to see the last revision after all faults have been cleared. */
 const WATCHED_MS_MAX = 30_000;
 const POLL_MS = 20;
@@ -79,19 +85,19 @@ export class Load {
    */
   async start(): Promise<void> {
     const { endpoints } = this;
-    await this.connect({ name: 'judge', timeoutMs: ASK_MS });
+    await this.connect({ name: 'judge', timeoutMs: FINAL_TIMEOUT_MS });
     const watcher = new ClientWatcher(await this.connect({ name: 'watcher' }));
     this.streams = endpoints.map((_, index) => new StreamWatcher(endpoints, index));
     this.watchers = [...this.streams, watcher];
     // The invariant checker needs the whole history at the end.
-    await this.judgeClient.setRetention({ keepRevisions: 0, keepMs: 0 });
-    await this.judgeClient.transact(parseTxnJson(txn(ACCOUNT_KEYS.map((key) => put(key, ACCOUNT_START)))));
+    await this.checkerClient.setRetention({ keepRevisions: 0, keepMs: 0 });
+    await this.checkerClient.transact(parseTxnJson(txn(ACCOUNT_KEYS.map((key) => put(key, ACCOUNT_START)))));
     const opening = this.workloads.map(async (workload, index) => {
       const { client: name } = workload;
       const client =
         index % 2 === 0
-          ? new RoamingClient(await this.connect({ name, timeoutMs: OPERATION_MS }))
-          : new FaithfulClient(() => endpoints[(index >> 1) % endpoints.length] ?? '', name);
+          ? new FailoverClient(await this.connect({ name, timeoutMs: OPERATION_MS }))
+          : new PinnedHttpClient(() => endpoints[(index >> 1) % endpoints.length] ?? '', name);
       return () => this.work(client, workload, index);
     });
     this.loops = (await Promise.all(opening)).map((work) => work());
@@ -105,7 +111,7 @@ export class Load {
   async stop(): Promise<void> {
     this.stopping = true;
     await Promise.all(this.loops);
-    await this.ledger.settle((name) => this.judgeClient.outcome(name));
+    await this.ledger.settle((name) => this.checkerClient.outcome(name));
   }
 
   async close(): Promise<void> {
@@ -137,7 +143,7 @@ export class Load {
   /** Reads the whole history of the cluster. @throws KvdError */
   history(): AsyncIterable<HistoryRevision> {
     // Without an explicit start it would begin at the oldest retained revision, and never fail.
-    return this.judgeClient.history({ fromRevision: 1 });
+    return this.checkerClient.history({ fromRevision: 1 });
   }
 
   /**
@@ -146,19 +152,19 @@ export class Load {
    */
   async judgeData(operations: readonly Operation[]): Promise<DataReport> {
     const { watchers } = this;
-    const judge = new DataJudge(this.ledger, watchers);
+    const checker = new DataInvariantChecker(this.ledger, watchers);
     try {
-      for await (const revision of this.history()) judge.take(revision);
+      for await (const revision of this.history()) checker.take(revision);
       const deadlineMs = performance.now() + WATCHED_MS_MAX;
-      while (judge.awaitsWatchers && performance.now() < deadlineMs) await sleep(POLL_MS);
-      judge.finish(operations);
+      while (checker.awaitsWatchers && performance.now() < deadlineMs) await sleep(POLL_MS);
+      checker.finish(operations);
     } catch (error) {
-      judge.find('history', `it cannot be read: ${messageOf(error)}`);
+      checker.find('history', `it cannot be read: ${messageOf(error)}`);
     }
-    return judge.report;
+    return checker.report;
   }
 
-  private get judgeClient(): KvdClient {
+  private get checkerClient(): KvdClient {
     const [first] = this.connections;
     if (first === undefined) throw new Error('no client was opened');
     return first;

@@ -6,7 +6,7 @@ import { type KvdClient, KvdError, type Watch } from '@kvd/client';
 import { once } from 'node:events';
 import http from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type SeenEvent, seen, Sighting } from '../judge/sighting.js';
+import { type SeenEvent, seen, EventDigest } from '../judge/event-digest.js';
 
 const RETRY_PAUSE_MS = 50;
 
@@ -17,7 +17,7 @@ const RETRY_PAUSE_MS = 50;
  */
 export class StreamWatcher {
   readonly name: string;
-  readonly sighting = new Sighting();
+  readonly sighting = new EventDigest();
   failure: string | null = null;
   private streams = 0;
   private state: 'on' | 'cut' | 'closed' = 'on';
@@ -107,7 +107,7 @@ export class StreamWatcher {
 
 export class ClientWatcher {
   readonly name = 'the watcher of @kvd/client';
-  readonly sighting = new Sighting();
+  readonly sighting = new EventDigest();
   readonly moves = null;
   failure: string | null = null;
   private readonly watch: Watch;

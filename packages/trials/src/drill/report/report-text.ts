@@ -71,19 +71,19 @@ export function dataLines({ data }: FinishedDrill): Line[] {
   // Opening the accounts is the first revision.
   if (revision === 0 || !data.isJudged) return [['transactions', 'NOT JUDGED: the history cannot be read']];
   const moves = watchers.reduce((sum, watcher) => sum + (watcher.moves ?? 0), 0);
-  const asked = ({ unknown, unknownDone }: typeof bank | typeof counter): string =>
+  const unknownText = ({ unknown, unknownDone }: typeof bank | typeof counter): string =>
     unknown === 0 ? '' : `, ${unknown} unknown of which ${unknownDone} were done`;
   return [
     [
       'bank',
       `${isFine(data, 'bank') ? '' : 'WRONG: not always '}${number(BANK_TOTAL)} on ${ACCOUNT_KEYS.length} accounts: ` +
-        `${number(bank.transfers)} transfers, ${number(bank.conflicts)} in conflict${asked(bank)}; ` +
+        `${number(bank.transfers)} transfers, ${number(bank.conflicts)} in conflict${unknownText(bank)}; ` +
         `added up after each, and in ${number(bank.audits)} scans`,
     ],
     [
       'counter',
       `${isFine(data, 'counter') ? '' : 'WRONG: '}counted to ${number(counter.value)}: ` +
-        `${number(counter.acknowledged)} acknowledged${asked(counter)}` +
+        `${number(counter.acknowledged)} acknowledged${unknownText(counter)}` +
         (counter.open === 0 ? '' : `, ${counter.open} cannot be told`),
     ],
     [

@@ -1,6 +1,6 @@
 /** Defines the result of a drill: everything that was measured and checked, and the verdict. */
 import type { History, HistoryReport } from '@kvd/checker';
-import type { DataReport, Finding } from '../judge/data-judge.js';
+import type { DataReport, Finding } from '../judge/invariant-checker.js';
 
 /** A fault or other action that the drill applied to the cluster. */
 export interface Injection {

@@ -22,7 +22,7 @@ const [endpoints = '', name = '', key = '', ttl = '0'] = process.argv.slice(2);
 const client = connect({ endpoints, name: `holder-${process.pid}`, connectTimeoutMs: CONNECT_MS });
 
 /** Retries while the cluster is unavailable, until `attempt` returns. */
-async function persistently<T>(attempt: () => Promise<T>): Promise<T> {
+async function withRetries<T>(attempt: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
       return await attempt();
@@ -36,9 +36,9 @@ async function persistently<T>(attempt: () => Promise<T>): Promise<T> {
 /** Takes the lock and writes until it is lost. */
 async function hold(): Promise<Refusal> {
   const kv = await client;
-  const lock = await persistently(() => kv.lock.acquire(name, { ttlMs: Number(ttl) }));
+  const lock = await withRetries(() => kv.lock.acquire(name, { ttlMs: Number(ttl) }));
   let count = 0;
-  const code = await persistently(async () => {
+  const code = await withRetries(async () => {
     try {
       for (;;) {
         await lock.put(key, `${lock.token} ${++count}`);
@@ -53,7 +53,7 @@ async function hold(): Promise<Refusal> {
   // The client itself rejects writes under a lock that it knows to be lost, so send the same write to the cluster
   // directly.
   const holds = compare.createRevision(lock.key, '=', lock.token);
-  const { succeeded } = await persistently(() =>
+  const { succeeded } = await withRetries(() =>
     kv
       .txn()
       .if(holds)

@@ -1,0 +1,97 @@
+/** Human-readable descriptions of operations. */
+import type { Compare, EntryRead, History, Operation, TxnOperation } from './operation.js';
+import { shown } from './text.js';
+import { branchesOf, type ActionWithResult } from './actions.js';
+import { at } from '../lists.js';
+
+/** How many entries of a scan, and compares or actions of a transaction, are shown. */
+const PARTS_SHOWN = 4;
+const KEYS_SHOWN = 6;
+
+/** Describes a request and its response, for example `get "a" -> "1"`. With `key: false` it omits the key. */
+export function describeOperation(operation: Operation, { key = true } = {}): string {
+  const { outcome } = operation;
+  const unanswered = outcome === 'ok' ? undefined : ` -> ${outcome === 'fail' ? 'failed' : outcome}`;
+  if (operation.op !== 'txn')
+    return (
+      describeCall(operation, key) +
+      (unanswered ?? describeResponse({ action: operation, result: operation }))
+    );
+  return (
+    describeTxn(operation) + (unanswered ?? (operation.succeeded ? ' -> succeeded' : ' -> not succeeded'))
+  );
+}
+
+/** Names the keys of a violation, or the first few of them. */
+export function describeKeys(keys: readonly string[]): string {
+  const name = keys.length === 1 ? 'Key' : 'Keys';
+  return `${name} ${listed(keys, (key) => shown(key), 'keys', KEYS_SHOWN)}`;
+}
+
+/** Names an operation in a sentence: what it was, its client, and its line or index. */
+export function nameOperation(history: History, index: number): string {
+  const operation = at(history.operations, index);
+  return `${describeOperation(operation)} (client ${operation.client}, ${describeLocation(operation, index)})`;
+}
+
+/** Returns the location of an operation: its line number if it has one, otherwise its index. */
+export function describeLocation({ line }: Operation, index: number): string {
+  return line === undefined ? `operation ${index}` : `line ${line}`;
+}
+
+/** Shows a time with at most three decimals. */
+export function describeTime(time: number | null): string {
+  return time === null ? '…' : String(Math.round(time * 1000) / 1000);
+}
+
+function describeCall(call: ActionWithResult['action'], key: boolean): string {
+  const head = call.op + ('prefix' in call ? ` ${shown(call.prefix)}*` : key ? ` ${shown(call.key)}` : '');
+  if (call.op === 'put' || call.op === 'append') return `${head} ${shown(call.value)}`;
+  if (call.op === 'cas') return `${head} ${shown(call.expected)} to ${shown(call.value)}`;
+  return call.op === 'add' ? `${head} ${call.delta}` : head;
+}
+
+/** Describes a response. The value is omitted for writes other than `add`, where it would only repeat the request. */
+function describeResponse({
+  action: { op },
+  result: { value, deleted, entries, swapped },
+}: ActionWithResult): string {
+  if (op === 'cas') return swapped ? ' -> swapped' : ' -> not swapped';
+  if (entries !== undefined) return ` -> {${describeEntries(entries)}}`;
+  if (deleted !== undefined) return ` -> deleted ${deleted}`;
+  return (op === 'get' || op === 'add') && value !== undefined ? ` -> ${shown(value)}` : '';
+}
+
+function describeEntries(entries: readonly EntryRead[]): string {
+  return listed(entries, ({ key, value }) => `${shown(key, 20)}: ${shown(value, 20)}`, 'entries');
+}
+
+/** Describes the branch that a transaction took, or its first branch if there was no response. */
+function describeTxn(txn: TxnOperation): string {
+  const { succeeded, actions } = at(branchesOf(txn), 0);
+  const words = listed(
+    actions,
+    (told) => describeCall(told.action, true) + describeResponse(told),
+    'actions',
+  );
+  if (txn.compares.length === 0) return `txn [${words}]`;
+  return `txn if ${listed(txn.compares, describeCompare, 'compares')}:${succeeded ? '' : ' else'} [${words}]`;
+}
+
+function describeCompare(compare: Compare): string {
+  const key = shown(compare.key);
+  if (compare.target === 'exists') return `${key} ${compare.exists ? 'exists' : 'is absent'}`;
+  if (compare.target === 'value') return `${key} ${compare.comparison} ${shown(compare.value)}`;
+  return `${compare.target} of ${key} ${compare.comparison} ${compare.number}`;
+}
+
+function listed<T>(
+  items: readonly T[],
+  word: (item: T) => string,
+  plural: string,
+  most = PARTS_SHOWN,
+): string {
+  const words = items.slice(0, most).map(word);
+  if (items.length > most) words.push(`… ${items.length} ${plural}`);
+  return words.join(', ');
+}

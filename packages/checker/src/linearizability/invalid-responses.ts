@@ -1,0 +1,112 @@
+/**
+ * Finds responses that are invalid in a way that needs no search, or that the search of a single key group cannot
+ * detect.
+ */
+import { actionsOf, type ActionWithResult } from '../history/actions.js';
+import { type History, initialOf } from '../history/operation.js';
+import { compareBytes, hasPrefix, shown } from '../history/text.js';
+import { getOrCreate } from '../lists.js';
+import { Spans } from '../search/removal.js';
+import { accessesOf, writes } from '../search/steps.js';
+import type { Partition } from './partition.js';
+
+export interface InvalidResponse {
+  /** Index of the operation in the history. */
+  readonly operation: number;
+  /** The key that the response is wrong about. For a deletion, the requested key or prefix. */
+  readonly key: string;
+  /** What is wrong, as the end of a sentence that begins with the operation. */
+  readonly what: string;
+}
+
+type ResponseDefect = Omit<InvalidResponse, 'operation'>;
+
+export function findInvalidResponses(history: History, partition: Partition): InvalidResponse[] {
+  const wrong: InvalidResponse[] = [];
+  history.operations.forEach((operation, index) => {
+    for (const told of actionsOf(operation)) {
+      const found = checkScanResult(told) ?? checkDeletedCount(told, partition);
+      if (found === undefined) continue;
+      wrong.push({ operation: index, ...found });
+      break;
+    }
+  });
+  return [...wrong, ...findWrongCounts(history, partition)];
+}
+
+/** Checks that the entries of a scan are sorted in byte order, unique, under the prefix, and within the limit. */
+function checkScanResult({ action, result: { entries = [] } }: ActionWithResult): ResponseDefect | undefined {
+  if (action.op !== 'scan') return undefined;
+  let before: string | undefined;
+  for (const { key } of entries) {
+    if (!hasPrefix(key, action.prefix)) return { key, what: `found ${shown(key)}, which has another prefix` };
+    const order = before === undefined ? -1 : compareBytes(before, key);
+    if (order === 0) return { key, what: `found ${shown(key)} twice` };
+    if (order > 0) return { key, what: `found ${shown(key)} after ${shown(before ?? null)}, out of order` };
+    before = key;
+  }
+  const { limit = 0 } = action;
+  if (limit === 0 || entries.length <= limit) return undefined;
+  return { key: before ?? '', what: `found ${entries.length} entries, more than its limit of ${limit}` };
+}
+
+function checkDeletedCount(
+  { action, result: { deleted = 0 } }: ActionWithResult,
+  { keysUnder }: Partition,
+): ResponseDefect | undefined {
+  if (action.op === 'delete' && deleted > 1)
+    return { key: action.key, what: `deleted ${deleted}, where there is one key` };
+  if (action.op !== 'delete-prefix') return undefined;
+  const count = keysUnder(action.prefix).length;
+  if (deleted <= count) return undefined;
+  return { key: action.prefix, what: `deleted ${deleted}, where nobody ever named more than ${count} keys` };
+}
+
+/**
+ * Checks the number of keys that a prefix deletion reports. The true count is at least the number of keys that
+ * definitely existed throughout the operation, and at most the number that were not definitely absent throughout. A
+ * wrong count can go undetected only if another operation was concurrent or has an unknown outcome. Keys that
+ * transactions touch are always treated as uncertain here. The search checks a prefix exactly if all its keys are in
+ * one group.
+ */
+function findWrongCounts(history: History, { lone, keysUnder }: Partition): InvalidResponse[] {
+  const changes = new Map<string, [Spans, Spans]>();
+  const beginsThere = initialOf(history) !== null;
+
+  /**
+   * Whether a deletion that ran from `start` to `end` definitely found the key (true) or definitely did not (false).
+   */
+  function existedDuring(key: string, start: number, end: number): boolean | undefined {
+    const steps = lone.get(key)?.steps;
+    if (steps === undefined) return undefined;
+    const [puts, deletions] = getOrCreate(changes, key, (): [Spans, Spans] => {
+      const uses = steps.flatMap(accessesOf).filter(writes);
+      return [
+        new Spans(uses.filter(({ sets }) => sets !== null)),
+        new Spans(uses.filter(({ sets }) => sets === null)),
+      ];
+    });
+    const written = puts.lastStartBefore(start) ?? (beginsThere ? -Infinity : undefined);
+    // The only deletion since that write is the one being checked.
+    if (written !== undefined && deletions.countBetween(written, end) === 1) return true;
+    const deleted = deletions.lastStartBefore(start) ?? (beginsThere ? undefined : -Infinity);
+    return deleted !== undefined && puts.countBetween(deleted, end) === 0 ? false : undefined;
+  }
+
+  return history.operations.flatMap((operation, index) => {
+    if (operation.op !== 'delete-prefix' || operation.outcome !== 'ok') return [];
+    const { prefix, start, end, deleted = 0 } = operation;
+    const keys = keysUnder(prefix);
+    if (deleted === 0 || keys.length < 2 || deleted > keys.length) return [];
+    const found = keys.map((key) => existedDuring(key, start, end ?? Infinity));
+    const least = found.filter((isThere) => isThere === true).length;
+    const most = found.filter((isThere) => isThere !== false).length;
+    if (least <= deleted && deleted <= most) return [];
+    const bound = deleted < least ? `at least ${least}` : `at most ${most}`;
+    return {
+      operation: index,
+      key: prefix,
+      what: `deleted ${deleted}, where ${bound} of ${keys.length} keys can have been there`,
+    };
+  });
+}

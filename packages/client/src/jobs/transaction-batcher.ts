@@ -1,0 +1,76 @@
+/**
+ * Batches the job operations (adds and completions) of one event loop turn into one transaction. Each operation has its
+ * own result, and none blocks another.
+ */
+import { isQuotaError, KvdError, type TxnOperation } from '@kvd/protocol';
+import type { OperationDone } from '../txn.js';
+import type { Operations } from './operations.js';
+import { commitResolvingOutcome } from './retry.js';
+
+const OPERATIONS_MAX = 256;
+/** The size limit of a batch. Data and results beyond it go in the next transaction. */
+const BYTES_MAX = 512 * 1024;
+
+interface Item {
+  readonly operation: TxnOperation;
+  readonly resolve: (done: OperationDone) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+export class TransactionBatcher {
+  private waiting: Item[] = [];
+
+  constructor(
+    private readonly kv: Operations,
+    /**
+     * Called when a response is lost. When the returned signal fires, an outcome that is still unknown stays unknown.
+     */
+    private readonly signal: () => AbortSignal,
+  ) {}
+
+  add(operation: TxnOperation): Promise<OperationDone> {
+    return new Promise((resolve, reject) => {
+      if (this.waiting.length === 0) setImmediate(() => this.commitAll());
+      this.waiting.push({ operation, resolve, reject });
+    });
+  }
+
+  private commitAll(): void {
+    const { waiting } = this;
+    this.waiting = [];
+    let batch: Item[] = [];
+    let bytes = 0;
+    for (const item of waiting) {
+      const size = bytesIn(item.operation);
+      if (batch.length === OPERATIONS_MAX || (batch.length > 0 && bytes + size > BYTES_MAX)) {
+        void this.commit(batch);
+        [batch, bytes] = [[], 0];
+      }
+      batch.push(item);
+      bytes += size;
+    }
+    void this.commit(batch);
+  }
+
+  private async commit(items: readonly Item[]): Promise<void> {
+    const { kv, signal } = this;
+    try {
+      const change = kv.txn().then(...items.map(({ operation }) => operation));
+      const { results } = await commitResolvingOutcome(kv, () => change.commit(), signal);
+      for (const [i, { resolve }] of items.entries()) resolve(results[i] as OperationDone);
+    } catch (error) {
+      // If one operation caused the rejection, retry each separately so that the others succeed.
+      const isRefused = error instanceof KvdError && error.outcome === 'not-done' && REFUSALS.has(error.code);
+      if ((isRefused || isQuotaError(error)) && items.length > 1)
+        for (const item of items) void this.commit([item]);
+      else for (const { reject } of items) reject(error);
+    }
+  }
+}
+
+const REFUSALS: ReadonlySet<string> = new Set(['KVD_BAD_REQUEST', 'KVD_TOO_LARGE', 'KVD_LEVEL_TOO_LOW']);
+
+function bytesIn(operation: TxnOperation): number {
+  if (operation.type === 'enqueue') return operation.data.length;
+  return operation.type === 'move-job' ? operation.value.length : 0;
+}

@@ -1,0 +1,83 @@
+/**
+ * A worker session: the worker's registration with the cluster, which consists of a lease and a key attached to it.
+ * When the key is deleted, the worker's jobs are reassigned to other workers.
+ */
+import { KvdError, type QueueKeys, type TxnOperation, withCause } from '@kvd/protocol';
+import type { Lease } from '../lease.js';
+import { op } from '../txn.js';
+import type { Operations } from './operations.js';
+import { StartReporter } from './start-reporter.js';
+
+export interface WorkerSessionOptions {
+  readonly ttlMs: number;
+  /** The concurrency: how many jobs the cluster may assign at a time. Null if the worker claims jobs itself. */
+  readonly room: number | null;
+  /** Whether the cluster counts only the attempts that the worker reports as started. */
+  readonly reportsStarts: boolean;
+}
+
+export class WorkerSession {
+  /** Fires when other workers may have taken over the jobs of this session. */
+  readonly signal: AbortSignal;
+  readonly name: string;
+  /** The revision that created the worker's key. */
+  since = 0;
+  readonly starts: StartReporter;
+  private readonly ended = new AbortController();
+
+  private constructor(
+    private readonly kv: Operations,
+    private readonly keys: QueueKeys,
+    private readonly lease: Lease,
+    abandoned: AbortSignal,
+  ) {
+    this.name = lease.id.toString(16);
+    this.signal = AbortSignal.any([lease.signal, this.ended.signal, abandoned]);
+    this.starts = new StartReporter(kv, keys, this.name, this.signal);
+  }
+
+  /** `abandoned` fires when the worker stops waiting for the cluster. */
+  static async begin(
+    kv: Operations,
+    keys: QueueKeys,
+    { ttlMs, room, reportsStarts }: WorkerSessionOptions,
+    abandoned: AbortSignal,
+  ): Promise<WorkerSession> {
+    const lease = await kv.lease.grant({ ttlMs, keepAlive: true, signal: abandoned });
+    const session = new WorkerSession(kv, keys, lease, abandoned);
+    try {
+      session.since = await session.make(room, reportsStarts ? [session.starts.register()] : []);
+      return session;
+    } catch (error) {
+      await session.end();
+      throw error;
+    }
+  }
+
+  /** The worker's key. */
+  get key(): string {
+    return this.keys.of('worker', this.name);
+  }
+
+  /** Writes the worker's key and returns the revision. */
+  async make(room: number | null, others: readonly TxnOperation[] = []): Promise<number> {
+    const value = room === null ? '' : JSON.stringify({ room });
+    const put = op.put(this.key, value, { lease: this.lease.id });
+    const txn = this.kv.txn().then(put, ...others);
+    return (await txn.commit({ signal: this.signal })).revision;
+  }
+
+  /**
+   * Ends the session. Jobs that have not been released by now are reassigned to other workers. `cause`: the error that
+   * ends the session, if any.
+   */
+  async end(cause?: unknown): Promise<void> {
+    if (this.ended.signal.aborted) return;
+    // If the lease has expired, its abort reason explains why and takes precedence.
+    this.lease.checkTime();
+    const reason = new KvdError('KVD_LOCK_LOST', "the worker's session has ended", 'unknown');
+    this.ended.abort(cause === undefined ? reason : withCause(reason, cause));
+    this.lease.stopKeepAlive();
+    await this.lease.revoke().catch(() => undefined);
+  }
+}

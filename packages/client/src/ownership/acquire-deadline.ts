@@ -1,0 +1,67 @@
+/**
+ * The deadline for acquiring a lock or leadership. It covers the whole wait, including any times that the contender
+ * loses its position and queues again.
+ */
+import { KvdError, withCause } from '@kvd/protocol';
+import { onAbort } from '../dispatch/abort.js';
+
+/** The delay between losing a position in the queue and queuing again. */
+const REQUEUE_DELAY_MS = 250;
+
+export class AcquireDeadline {
+  /**
+   * Fires when the wait ends: the timeout has elapsed, the caller's signal has fired, or the client is no longer
+   * usable. Its reason is the error to throw.
+   */
+  readonly signal: AbortSignal;
+  /** Whether the contender has ever been in the queue. */
+  hasLease = false;
+  private readonly controller = new AbortController();
+  private readonly sources: readonly (() => void)[];
+  private readonly timer: NodeJS.Timeout | undefined;
+
+  /** Neither `clientOver` nor `caller` has fired yet. */
+  constructor(
+    what: string,
+    timeoutMs: number | undefined,
+    clientOver: AbortSignal,
+    caller: AbortSignal | undefined,
+  ) {
+    this.signal = this.controller.signal;
+    const giveUp = (error: unknown): void => this.controller.abort(error);
+    const onCaller = (): void =>
+      giveUp(withCause(new KvdError('KVD_CLOSED', `${what}: aborted`), caller?.reason));
+    const onLate = (): void => {
+      const why = this.hasLease ? 'was not free' : 'could not be asked for: no lease was granted';
+      giveUp(new KvdError('KVD_TIMEOUT', `${what} ${why} within ${timeoutMs} ms`));
+    };
+    this.sources = [
+      onAbort(clientOver, () => giveUp(clientOver.reason)),
+      ...(caller === undefined ? [] : [onAbort(caller, onCaller)]),
+    ];
+    this.timer = timeoutMs === undefined ? undefined : setTimeout(onLate, timeoutMs);
+  }
+
+  /**
+   * Waits before the contender queues again.
+   * @throws KvdError The wait has ended
+   */
+  async pause(): Promise<void> {
+    await new Promise<void>((resolve) => {
+      const timer = setTimeout(() => {
+        removeAbortListener();
+        resolve();
+      }, REQUEUE_DELAY_MS);
+      const removeAbortListener = onAbort(this.signal, () => {
+        clearTimeout(timer);
+        resolve();
+      });
+    });
+    this.signal.throwIfAborted();
+  }
+
+  end(): void {
+    for (const leave of this.sources) leave();
+    clearTimeout(this.timer);
+  }
+}

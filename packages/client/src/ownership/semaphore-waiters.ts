@@ -1,0 +1,116 @@
+/**
+ * Lets this client's contenders wait for any holder to leave a semaphore. They share one mirror of the queue, so a
+ * thousand waiters put no more load on the cluster than one.
+ */
+import { TIMEOUT_MS_MAX } from '@kvd/protocol';
+import { Mirror } from '../mirror/mirror.js';
+import { onAbort } from '../dispatch/abort.js';
+import type { ClientContext } from './ownership.js';
+import { countAdmitted, hasOwner, queueOf } from './wait-queue.js';
+
+interface Waiter {
+  readonly key: string;
+  /** The key existed at this revision. */
+  readonly since: number;
+  readonly resolve: () => void;
+  readonly reject: (error: unknown) => void;
+}
+
+class WaiterList {
+  private readonly waiters = new Set<Waiter>();
+  private mirror: Mirror | null = null;
+  private isCheckScheduled = false;
+
+  constructor(
+    private readonly parts: ClientContext,
+    private readonly prefix: string,
+    private readonly onEmpty: () => void,
+  ) {}
+
+  wait(key: string, since: number, signal: AbortSignal): Promise<void> {
+    return new Promise<void>((resolve, reject) => {
+      const leave = (): void => {
+        removeAbortListener();
+        this.waiters.delete(waiter);
+        if (this.waiters.size === 0) this.close();
+      };
+      const waiter: Waiter = {
+        key,
+        since,
+        resolve: () => {
+          leave();
+          resolve();
+        },
+        reject: (error) => {
+          leave();
+          reject(error as Error);
+        },
+      };
+      const removeAbortListener = onAbort(signal, () => waiter.reject(signal.reason));
+      this.waiters.add(waiter);
+      if (this.waiters.size === 1) void this.open();
+      else this.look();
+    });
+  }
+
+  private async open(): Promise<void> {
+    // A contender whose own timeout elapses removes itself.
+    const options = { prefix: this.prefix, timeoutMs: TIMEOUT_MS_MAX };
+    try {
+      const mirror = await Mirror.open(this.parts, options, { onStep: () => this.look() });
+      // All waiters may have left in the meantime, and others may have arrived.
+      if (this.waiters.size === 0 || this.mirror !== null) mirror.close();
+      else this.mirror = mirror;
+      if (mirror.signal.aborted) throw mirror.signal.reason;
+      mirror.signal.addEventListener('abort', () => this.fail(mirror.signal.reason), { once: true });
+      this.look();
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
+  /** Checks the queue in the next turn of the event loop, once for all changes in this turn. */
+  private look(): void {
+    if (this.isCheckScheduled) return;
+    this.isCheckScheduled = true;
+    setImmediate(() => {
+      this.isCheckScheduled = false;
+      const { mirror } = this;
+      if (mirror === null || mirror.signal.aborted) return;
+      const queue = queueOf(mirror.entries().filter(hasOwner), this.prefix);
+      const queued = new Set(queue.map(({ key }) => key));
+      const admitted = new Set(queue.slice(0, countAdmitted(queue)).map(({ key }) => key));
+      for (const waiter of this.waiters) {
+        const isGone = !queued.has(waiter.key) && mirror.revision >= waiter.since;
+        if (isGone || admitted.has(waiter.key)) waiter.resolve();
+      }
+    });
+  }
+
+  private fail(error: unknown): void {
+    for (const waiter of this.waiters) waiter.reject(error);
+  }
+
+  private close(): void {
+    this.mirror?.close();
+    this.mirror = null;
+    this.onEmpty();
+  }
+}
+
+export class SemaphoreWaiters {
+  private readonly rooms = new Map<string, WaiterList>();
+
+  constructor(private readonly parts: ClientContext) {}
+
+  /**
+   * Resolves when the contender with this key is admitted, or its key is gone. The key existed at revision `since`.
+   * @throws unknown The signal's reason, or the error from reading the queue
+   */
+  wait(prefix: string, key: string, since: number, signal: AbortSignal): Promise<void> {
+    const room =
+      this.rooms.get(prefix) ?? new WaiterList(this.parts, prefix, () => this.rooms.delete(prefix));
+    this.rooms.set(prefix, room);
+    return room.wait(key, since, signal);
+  }
+}

@@ -1,0 +1,104 @@
+/**
+ * Decides which contenders in the wait queue of a lock, election or semaphore are admitted. Pure.
+ *
+ * Each contender has a lease, and a key that ends in the lease's id and is attached to the lease. The keys are ordered
+ * by create revision. Each contender declares its **capacity** (`room`), the number of concurrent holders that it
+ * allows: 1 for an exclusive lock or an election, unlimited for a shared lock, n for a semaphore.
+ *
+ * Rule: a contender is admitted when the number of contenders ahead of it is less than its own capacity and less than
+ *   the capacity of each of them.
+ * Why it is safe: new contenders join at the end, so a contender that is admissible stays admissible. The holders are a
+ *   prefix of the queue. The last holder therefore saw all other holders, and none of them has a capacity below their
+ *   number.
+ * No starvation: later contenders wait for earlier ones, and the head of the queue is always admitted.
+ *
+ * Clients of release 293d463 recognize only keys that end in a lease id. They treat each as a contender with capacity
+ * 1, and wait for the key directly before their own. A shared contender therefore has such a key, plus a second key
+ * that marks it as shared.
+ *
+ * The tests that catch a violation: queue.test.ts for the rule, including old clients, and ownership.test.ts with
+ * processes that are killed and paused.
+ */
+import type { Entry } from '../entry.js';
+
+/** Unlimited capacity. */
+export const SHARED = Number.POSITIVE_INFINITY;
+const LEASE_DIGITS = 16;
+const OWN_KEY = /^([0-9a-f]{16})(?:-(\d+))?$/;
+const MARK = '-shared';
+
+export interface QueuedContender {
+  readonly key: string;
+  readonly createRevision: number;
+  readonly room: number;
+}
+
+/** The key of a contender. */
+export function keyOf(prefix: string, lease: number, room: number): string {
+  const key = prefix + lease.toString(16).padStart(LEASE_DIGITS, '0');
+  return room === 1 || room === SHARED ? key : `${key}-${room}`;
+}
+
+/** The key that marks a shared contender, or none. */
+export function markOf(key: string, room: number): string | undefined {
+  return room === SHARED ? key + MARK : undefined;
+}
+
+/** The entries that are contenders of a queue, oldest first. Other keys under its prefix are left out. */
+export function contenders<E extends { readonly key: string; readonly createRevision: number }>(
+  entries: readonly E[],
+  prefix: string,
+): E[] {
+  const own = entries.filter(({ key }) => OWN_KEY.test(key.slice(prefix.length)));
+  return own.sort((a, b) => a.createRevision - b.createRevision);
+}
+
+/**
+ * False for a key that was created without a lease, as `kvctl restore-keys` does when the lease has expired. Such a key
+ * has no owner, and would block the queue forever.
+ *
+ * Why this is safe: a contender creates its key with a lease. If the key was overwritten without one, its version is
+ *   higher and it still counts, because its contender may be a holder.
+ * Only for semaphores: for locks and elections, clients of release 293d463 treat such a key as their own if it has the
+ * same name.
+ */
+export function hasOwner({ lease, version }: Pick<Entry, 'lease' | 'version'>): boolean {
+  return lease !== 0 || version > 1;
+}
+
+/** Builds the wait queue from these keys, oldest first. */
+export function queueOf(
+  entries: readonly { readonly key: string; readonly createRevision: number }[],
+  prefix: string,
+): QueuedContender[] {
+  const keys = new Set(entries.map(({ key }) => key));
+  return contenders(entries, prefix).map(({ key, createRevision }) => {
+    const [, , room] = OWN_KEY.exec(key.slice(prefix.length)) ?? [];
+    if (room !== undefined) return { key, createRevision, room: Number(room) };
+    return { key, createRevision, room: keys.has(key + MARK) ? SHARED : 1 };
+  });
+}
+
+/** The number of admitted contenders. They are a prefix of the queue. */
+export function countAdmitted(queue: readonly QueuedContender[]): number {
+  let room = SHARED;
+  const at = queue.findIndex((each, i) => {
+    room = Math.min(room, each.room);
+    return i >= room;
+  });
+  return at < 0 ? queue.length : at;
+}
+
+/**
+ * Returns what blocks the contender at index `at`: 'nothing', a specific contender that must leave first, or 'anybody'
+ * if it waits for any holder to leave.
+ */
+export function blockerOf(
+  queue: readonly QueuedContender[],
+  at: number,
+): QueuedContender | 'nothing' | 'anybody' {
+  if (at < countAdmitted(queue)) return 'nothing';
+  const before = queue.slice(0, at);
+  if (queue[at]?.room === 1) return before.at(-1) ?? 'nothing';
+  return before.findLast(({ room }) => room === 1) ?? 'anybody';
+}

@@ -1,0 +1,89 @@
+/** The key layout of a replicated object, and the format of its log entries. Pure. */
+import { randomBytes } from 'node:crypto';
+import { journalDigits, journalPrefix, KvdError, op, type TxnOperation, writeJson } from '@kvd/protocol';
+import type { CommandJson } from './machine.js';
+
+/** An entry of the log. */
+export type LogEntry =
+  | ({ readonly type: 'command' } & CommandJson)
+  /** This version is in effect from here on. */
+  | { readonly type: 'version'; readonly version: number }
+  /**
+   * A snapshot mark. Every copy remembers its state at this position, to compare it with the snapshot that the writer
+   * takes.
+   */
+  | { readonly type: 'mark'; readonly writer: string };
+
+/** Points to the current snapshot. */
+export interface SnapshotHead {
+  readonly id: string;
+  /** The index of the last log entry that the snapshot includes. */
+  readonly through: number;
+  readonly parts: number;
+  readonly bytes: number;
+  /** hashOf() of the state in it. */
+  readonly hash: string;
+}
+
+/** @throws KvdError KVD_LEVEL_TOO_LOW: the entry was written by a newer client, or by something else */
+export function parseEntry(text: string): LogEntry {
+  let entry: Partial<LogEntry> | null = null;
+  try {
+    entry = JSON.parse(text) as Partial<LogEntry> | null;
+  } catch {
+    // Refused below.
+  }
+  if (entry?.type === 'command' || entry?.type === 'version' || entry?.type === 'mark')
+    return entry as LogEntry;
+  throw new KvdError('KVD_LEVEL_TOO_LOW', 'the log has an entry that this client does not know', 'not-done');
+}
+
+/** Returns null if the text is not a valid head, which means that the key was written by hand. */
+export function parseHead(text: string): SnapshotHead | null {
+  try {
+    const { id, through, parts, bytes, hash } = JSON.parse(text) as SnapshotHead;
+    const isHead =
+      [id, hash].every((each) => typeof each === 'string') &&
+      [through, parts, bytes].every((each) => Number.isSafeInteger(each) && each >= 0);
+    return isHead ? { id, through, parts, bytes, hash } : null;
+  } catch {
+    return null;
+  }
+}
+
+export class ObjectKeys {
+  /** The journal that is the log. */
+  readonly journal: string;
+  /** The prefix of the log's entries, and of the head. */
+  readonly log: string;
+  readonly head: string;
+  /** The prefix of the running copies, each with the highest version that it supports. */
+  readonly copies: string;
+  /** Written whenever a copy joins. */
+  readonly entered: string;
+  readonly snapshots: string;
+
+  /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the name is not a valid object name */
+  constructor(name: string) {
+    const prefix = `kvd/object/${name}/`;
+    this.journal = `object/${name}`;
+    this.log = journalPrefix(this.journal);
+    this.head = `${this.log}head`;
+    this.copies = `${prefix}copy/`;
+    this.entered = `${prefix}copy/entered`;
+    this.snapshots = `${prefix}snapshot/`;
+  }
+
+  /**
+   * Returns the operation that appends an entry to the log.
+   * @throws KvdError KVD_BAD_REQUEST: the command is not JSON
+   */
+  append(entry: LogEntry): TxnOperation {
+    return op.append(this.journal, writeJson(entry, ''));
+  }
+
+  /** The id of a snapshot. A snapshot with more entries has a higher id. */
+  newSnapshot(through: number): string {
+    return `${journalDigits(through)}-${randomBytes(8).toString('hex')}`;
+  }
+}

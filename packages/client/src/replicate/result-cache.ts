@@ -1,0 +1,83 @@
+/**
+ * Caches the results of apply(), to deduplicate retried commands and to serve callers that missed their result while
+ * paused. Part of the replicated state: it depends only on the order of the commands.
+ */
+
+/** `text` is the result as JSON (null for undefined), or the message with which the command was rejected. */
+export interface ApplyResult {
+  readonly code: 'done' | 'KVD_REJECTED' | 'KVD_OVERLOADED';
+  readonly text: string | null;
+  /** Why the result of an applied command cannot be returned. */
+  readonly problem?: string;
+}
+
+/** How long the result for a command id is kept. */
+const KEEP_MS = 3_600_000;
+/** The maximum number of ids kept at a time. */
+const IDS_MAX = 100_000;
+/** The number of most recent results that are kept, whether or not the command has an id. */
+const RECENT_RESULTS_MAX = 1_024;
+/**
+ * A command advances the clock by at most this much, so that results do not all expire at once after a replica with a
+ * wrong clock has been the leader.
+ */
+const CLOCK_STEP_MS_MAX = 60_000;
+
+export interface ApplyResultCacheJson {
+  readonly clockMs: number;
+  readonly ids: readonly (readonly [id: string, atMs: number, answer: ApplyResult])[];
+  readonly latest: readonly (readonly [call: string, answer: ApplyResult])[];
+}
+
+export class ApplyResultCache {
+  private clockMs: number;
+  private readonly ids: Map<string, { readonly atMs: number; readonly answer: ApplyResult }>;
+  private readonly latest: Map<string, ApplyResult>;
+
+  constructor(json: ApplyResultCacheJson = { clockMs: 0, ids: [], latest: [] }) {
+    this.clockMs = json.clockMs;
+    this.ids = new Map(json.ids.map(([id, atMs, answer]) => [id, { atMs, answer }]));
+    this.latest = new Map(json.latest);
+  }
+
+  /** Returns the result of a command, or undefined if it is no longer cached. */
+  of(call: string, id: string | undefined): ApplyResult | undefined {
+    return this.latest.get(call) ?? (id === undefined ? undefined : this.ids.get(id)?.answer);
+  }
+
+  /**
+   * Returns the cached result for the id, or else the result of `run`. `wallMs`: when the caller submitted the command.
+   */
+  once(call: string, id: string | undefined, wallMs: number, run: () => ApplyResult): ApplyResult {
+    this.clockMs =
+      this.clockMs === 0 ? wallMs : this.clockMs + clamp(wallMs - this.clockMs, 0, CLOCK_STEP_MS_MAX);
+    for (const [old, { atMs }] of this.ids) {
+      if (atMs + KEEP_MS > this.clockMs) break;
+      this.ids.delete(old);
+    }
+    const answer = id === undefined ? run() : this.onceFor(id, run);
+    this.latest.set(call, answer);
+    const [oldest] = this.latest.keys();
+    if (this.latest.size > RECENT_RESULTS_MAX && oldest !== undefined) this.latest.delete(oldest);
+    return answer;
+  }
+
+  toJson(): ApplyResultCacheJson {
+    const ids = [...this.ids].map(([id, { atMs, answer }]) => [id, atMs, answer] as const);
+    return { clockMs: this.clockMs, ids, latest: [...this.latest] };
+  }
+
+  private onceFor(id: string, run: () => ApplyResult): ApplyResult {
+    const known = this.ids.get(id)?.answer;
+    if (known !== undefined) return known;
+    if (this.ids.size >= IDS_MAX)
+      return { code: 'KVD_OVERLOADED', text: `${IDS_MAX} ids were given within an hour` };
+    const answer = run();
+    this.ids.set(id, { atMs: this.clockMs, answer });
+    return answer;
+  }
+}
+
+function clamp(value: number, least: number, most: number): number {
+  return Math.min(Math.max(value, least), most);
+}

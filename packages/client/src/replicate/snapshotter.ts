@@ -1,0 +1,178 @@
+/**
+ * The maintenance that one copy of a replicated object performs for all: taking snapshots, trimming the log, and
+ * raising the version. Any copy may safely do all of it at any time; to save work, only the copy that joined first
+ * does. Every copy verifies its state against the snapshots.
+ *
+ * Versions. Rule: a version takes effect at one log entry, which is written only if all running copies support that
+ * version.
+ * Why it is safe: the entry is written on the condition that no copy has joined since the copies were read. A copy that
+ *   joins later, or resumes after a pause, reaches the entry in log order and stops there.
+ *
+ * Snapshots. Rule: the head points to a complete snapshot, and every entry after it is in the log.
+ * Why it holds: the head is written after the snapshot's parts, and only replaces an older head that already existed.
+ *   Entries and older snapshots are deleted after that.
+ * The test that catches a violation: caretaker.test.ts.
+ */
+import { journalDigits, type TxnParts } from '@kvd/protocol';
+import type { Entry } from '../entry.js';
+import type { Membership } from '../groups/membership.js';
+import type { Mirror } from '../mirror/mirror.js';
+import type { ClientContext } from '../ownership/ownership.js';
+import { compare, op } from '../txn.js';
+import { hashOf, type ObjectStateMachine, type ObjectCheckpoint } from './machine.js';
+import type { SnapshotHead, ObjectKeys } from './object-keys.js';
+import { deleteSnapshots, writeSnapshot } from './snapshots.js';
+
+/** A snapshot is due after this many entries, or after as many bytes as the last one has, but at least BYTES_MIN. */
+const ENTRIES = 1_000;
+const BYTES_MIN = 1024 * 1024;
+/** The number of snapshot marks that are remembered. A mark whose writer died never gets a snapshot. */
+const MARKS = 4;
+const TIMEOUT_MS = 60_000;
+
+interface LogUsage {
+  readonly entries: number;
+  readonly bytes: number;
+}
+
+const lowest = (numbers: readonly number[]): number =>
+  numbers.reduce((a, b) => Math.min(a, b), Number.POSITIVE_INFINITY);
+
+export class ObjectSnapshotter {
+  private readonly marks = new Map<
+    number,
+    { readonly moment: ObjectCheckpoint; readonly counted: LogUsage }
+  >();
+  /** Entries that this copy has applied. */
+  private total: LogUsage = { entries: 0, bytes: 0 };
+  /** Entries among them that the current snapshot contains. */
+  private saved: LogUsage = { entries: 0, bytes: 0 };
+  private isSaving = false;
+  private isRaising = false;
+
+  constructor(
+    private readonly parts: ClientContext,
+    private readonly places: ObjectKeys,
+    private readonly me: Membership,
+    private readonly copies: Mirror,
+    private readonly log: Mirror,
+  ) {}
+
+  /** The running copies. A key without a lease was recreated by a restore. */
+  private get running(): readonly Entry[] {
+    return this.copies.entries().filter(({ lease }) => lease !== 0);
+  }
+
+  /** True if this copy is the one that joined first. */
+  private get isFirst(): boolean {
+    if (this.copies.signal.aborted) return false;
+    const first = lowest(this.running.map(({ createRevision }) => createRevision));
+    return this.copies.get(this.places.copies + this.me.id)?.createRevision === first;
+  }
+
+  /** The highest version that all copies support. */
+  get knownByAll(): number {
+    return lowest(this.running.map((entry) => Number(entry.text())));
+  }
+
+  /** A condition that holds if no copy has joined since `copies` was read. */
+  get nobodyEntered() {
+    const { entered } = this.places;
+    return compare.modRevision(entered, '=', this.copies.get(entered)?.modRevision ?? 0);
+  }
+
+  /** Activates a higher version if all copies support one. Never rejects. */
+  async raiseVersion(present: number): Promise<void> {
+    if (this.isRaising || !this.isFirst) return;
+    const version = this.knownByAll;
+    if (!(version > present) || !Number.isFinite(version)) return;
+    this.isRaising = true;
+    const success = [this.places.append({ type: 'version', version })];
+    await this.transact({ compares: [this.nobodyEntered], success });
+    this.isRaising = false;
+  }
+
+  /** Counts an applied entry. */
+  count(bytes: number): void {
+    this.total = { entries: this.total.entries + 1, bytes: this.total.bytes + bytes };
+  }
+
+  /** Begins a snapshot when one is due. */
+  async saveIfDue(head: SnapshotHead): Promise<void> {
+    const entries = this.total.entries - this.saved.entries;
+    const bytes = this.total.bytes - this.saved.bytes;
+    if (this.isSaving) return;
+    if (entries < ENTRIES && bytes < Math.max(BYTES_MIN, head.bytes)) return;
+    if (!this.isFirst) return;
+    this.isSaving = true;
+    const success = [this.places.append({ type: 'mark', writer: this.me.id })];
+    if (!(await this.transact({ compares: [], success }))) this.isSaving = false;
+  }
+
+  /** Handles log entry `number`, which is a snapshot mark. */
+  mark(number: number, writer: string, machine: ObjectStateMachine): void {
+    const { moment } = machine;
+    this.marks.set(number, { moment, counted: this.total });
+    const [oldest] = this.marks.keys();
+    if (this.marks.size > MARKS && oldest !== undefined) this.marks.delete(oldest);
+    if (writer === this.me.id) void this.save(number, moment, machine.toText());
+  }
+
+  /**
+   * This copy has loaded the current snapshot. A mark that it wrote earlier may be among the entries that it
+   * skipped.
+   */
+  loaded(): void {
+    this.saved = this.total;
+    this.isSaving = false;
+  }
+
+  /** Records a new current snapshot. Returns false if this copy had a different state at that log position. */
+  agreesWith(head: SnapshotHead): boolean {
+    const mark = this.marks.get(head.through);
+    for (const number of this.marks.keys()) if (number <= head.through) this.marks.delete(number);
+    if (mark === undefined) return true;
+    this.saved = mark.counted;
+    return hashOf(mark.moment) === head.hash;
+  }
+
+  private async save(through: number, moment: ObjectCheckpoint, text: string): Promise<void> {
+    const { parts, places, log } = this;
+    const id = places.newSnapshot(through);
+    try {
+      const before = log.get(places.head);
+      // While this copy was partitioned, another copy may have taken a newer snapshot and trimmed the log up to it.
+      if (before === undefined || (JSON.parse(before.text()) as SnapshotHead).through >= through) return;
+      const size = await writeSnapshot(parts, places, id, text, { timeoutMs: TIMEOUT_MS });
+      const head: SnapshotHead = { id, through, ...size, hash: hashOf(moment) };
+      const isNamed = await this.transact({
+        compares: [compare.modRevision(places.head, '=', before.modRevision)],
+        success: [op.put(places.head, JSON.stringify(head))],
+      });
+      if (isNamed) await this.trim(id, through);
+      // If the outcome is unknown, the head may point to this snapshot.
+      else if (isNamed === false) await deleteSnapshots(parts, places, { only: id });
+    } catch {
+      // The next snapshot deletes what is left of this one.
+    } finally {
+      this.isSaving = false;
+    }
+  }
+
+  private async trim(id: string, through: number): Promise<void> {
+    const { parts, places } = this;
+    await deleteSnapshots(parts, places, { before: id });
+    const old = { from: places.log + journalDigits(0), to: places.log + journalDigits(through + 1) };
+    await parts.writes.deleteRange(old, { inParts: true, timeoutMs: TIMEOUT_MS });
+  }
+
+  /** Returns whether the conditions held, or null if the request failed. It is retried the next time it is due. */
+  private async transact(parts: Pick<TxnParts, 'compares' | 'success'>): Promise<boolean | null> {
+    try {
+      const options = { timeoutMs: TIMEOUT_MS };
+      return (await this.parts.writes.transact({ ...parts, failure: [] }, options)).succeeded;
+    } catch {
+      return null;
+    }
+  }
+}

@@ -1,0 +1,41 @@
+/** The panels that list journals and membership groups. */
+import { shown } from '../api/bytes.js';
+import { count, plural } from '../parts/format.js';
+import { Panel } from './panel.js';
+import type { GroupSummary, JournalSummary } from './shared.js';
+
+export function Journals({ all }: { readonly all: readonly JournalSummary[] }) {
+  return (
+    <Panel
+      title="Journals"
+      help="Ordered logs. Programs append entries, and read them all in the same order."
+      command="kvctl journal append NAME VALUE"
+    >
+      {all.map(({ name, last }) => (
+        <li key={name}>
+          <b>{name}</b>
+          <span>last entry: {count(last)}</span>
+        </li>
+      ))}
+    </Panel>
+  );
+}
+
+export function Groups({ all }: { readonly all: readonly GroupSummary[] }) {
+  return (
+    <Panel
+      title="Groups"
+      help="Programs that say that they are there. Who falls silent has left."
+      command="kvctl scan kvd/group/"
+    >
+      {all.map(({ name, members }) => (
+        <li key={name}>
+          <b>{shown(name)}</b>
+          <span>
+            {plural(members.length, 'member')}: {members.map((value) => shown(value) || 'no name').join(', ')}
+          </span>
+        </li>
+      ))}
+    </Panel>
+  );
+}

@@ -1,0 +1,60 @@
+/**
+ * A panel of the Coordination view, with a description, a list of instances and the command that creates one. Also the
+ * polling hook that keeps the panels current.
+ */
+import { useSignal } from '@preact/signals';
+import { type ComponentChildren, toChildArray } from 'preact';
+import { useEffect } from 'preact/hooks';
+import { isAborted, errorMessageOf } from '../api/call.js';
+import { Command } from '../parts/basics.js';
+import { whileVisible } from '../parts/visible.js';
+import { sleep } from '../state/cluster.js';
+
+const REFRESH_MS = 2_000;
+
+/**
+ * Polls while the page is visible, and immediately when one of `inputs` changes. The result is null until the first
+ * read completes.
+ */
+export function usePolling<T>(
+  read: (signal: AbortSignal) => Promise<T>,
+  inputs: readonly unknown[] = [],
+): { readonly now: T | null; readonly problem: string } {
+  const now = useSignal<T | null>(null);
+  const problem = useSignal('');
+  useEffect(() => {
+    const stop = new AbortController();
+    void whileVisible(stop.signal, async (signal) => {
+      while (!signal.aborted) {
+        try {
+          now.value = await read(signal);
+          problem.value = '';
+        } catch (error) {
+          if (!isAborted(error)) problem.value = errorMessageOf(error);
+        }
+        await sleep(REFRESH_MS);
+      }
+    });
+    return () => stop.abort();
+  }, inputs);
+  return { now: now.value, problem: problem.value };
+}
+
+interface PanelProps {
+  readonly title: string;
+  readonly help: string;
+  readonly command: string;
+  /** One list item for each instance. */
+  readonly children: ComponentChildren;
+}
+
+export function Panel({ title, help, command, children }: PanelProps) {
+  return (
+    <section class="part" aria-label={title}>
+      <h2>{title}</h2>
+      <p class="help">{help}</p>
+      {toChildArray(children).length === 0 ? <p>None at the moment.</p> : <ul>{children}</ul>}
+      <Command text={command} />
+    </section>
+  );
+}

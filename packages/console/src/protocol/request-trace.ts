@@ -1,0 +1,85 @@
+/**
+ * Reconstructs the path of one request through the replicas: selects the steps that belong to it and puts them in
+ * order.
+ */
+import type { Step } from './step.js';
+
+export interface Scene {
+  readonly step: Step;
+  /** The replica that sends, or 0 for the client. */
+  readonly from: number;
+  readonly to: readonly number[];
+}
+
+/** The kinds of requests that change keys, and those that read them. */
+const CHANGES = new Set(['put', 'delete', 'delete-range', 'txn', 'add']);
+const READS = new Set(['get', 'scan']);
+
+/** True if this step starts a client request that is worth following. */
+export function startsClientRequest({ type, from, kind = '' }: Step): boolean {
+  return type === 'received' && from === 'client' && (CHANGES.has(kind) || READS.has(kind));
+}
+
+/**
+ * Selects the steps of `request` from all observed steps, whose times must be on one clock. `members` are shown as
+ * recipients even if they reported no steps.
+ */
+export function traceRequest(
+  steps: readonly Step[],
+  request: string,
+  members: readonly number[] = [],
+): Scene[] {
+  const names = new Set([request]);
+  const slots = new Set<number>();
+  // A step that is reported very late may link in further steps, so repeat until nothing is added.
+  for (let size = -1; size !== names.size + slots.size; ) {
+    size = names.size + slots.size;
+    for (const step of steps) {
+      if (step.type === 'forwarded' && names.has(step.request ?? '') && step.as !== undefined)
+        names.add(step.as);
+      if (
+        step.type === 'proposed' &&
+        step.requests?.some((name) => names.has(name)) &&
+        step.slot !== undefined
+      )
+        slots.add(step.slot);
+    }
+  }
+  const own = steps.filter(
+    ({ request: name, slot }) =>
+      (name !== undefined && names.has(name)) || (slot !== undefined && slots.has(slot)),
+  );
+  const ids = [...new Set([...members, ...own.map(({ replica = 0 }) => replica)])].sort((a, b) => a - b);
+  const leader = own.find(({ type }) => type === 'proposed' || type === 'read')?.replica ?? 0;
+  return own.sort((a, b) => a.at - b.at).map((step) => ({ step, ...partiesOf(step, leader, ids) }));
+}
+
+function partiesOf(step: Step, leader: number, ids: readonly number[]): Omit<Scene, 'step'> {
+  const { type, replica = 0, from, to = 0 } = step;
+  const others = ids.filter((id) => id !== replica);
+  if (type === 'received' && from === 'client') return { from: 0, to: [replica] };
+  if (type === 'forwarded') return { from: replica, to: [to] };
+  if (type === 'proposed' || (type === 'read' && step.phase === 'asked'))
+    return { from: replica, to: others };
+  if (type === 'durable' && replica !== leader && leader !== 0) return { from: replica, to: [leader] };
+  if (type !== 'answered') return { from: replica, to: [] };
+  // The name of a request forwarded by another replica begins with that replica's id.
+  const origin = Number(step.request?.split(':')[0]);
+  return { from: replica, to: [origin === replica ? 0 : origin] };
+}
+
+/**
+ * True if every replica that received the request has responded, and each of `members` has the change on disk. Replicas
+ * report their steps at different times.
+ */
+export function isOver(scenes: readonly Scene[], members: readonly number[]): boolean {
+  const named = (type: string, field: 'request' | 'as'): string[] =>
+    scenes.flatMap(({ step }) => (step.type === type && step[field] !== undefined ? [step[field]] : []));
+  const answered = new Set(named('answered', 'request'));
+  const asked = [...named('received', 'request'), ...named('forwarded', 'as')];
+  const isChange = scenes.some(({ step }) => step.type === 'proposed');
+  const has = (id: number, type: string): boolean =>
+    scenes.some(({ step }) => step.type === type && step.replica === id);
+  const isAnswered = asked.length > 0 && asked.every((name) => answered.has(name));
+  return isAnswered && (!isChange || members.every((id) => has(id, 'durable') && has(id, 'applied')));
+}

@@ -1,0 +1,55 @@
+/**
+ * Tracks closed streams, to determine whether a client may still send frames on one (RFC 9113, 5.1).
+ *
+ * It may if the server closed the stream first, because the client may not have received the reset yet. Otherwise such
+ * a frame is a protocol error.
+ */
+
+/**
+ * The maximum number of entries for streams that the server reset, and for ranges of skipped stream ids. The oldest are
+ * evicted.
+ */
+const RESET_STREAMS_MAX = 10_000;
+const SKIPPED_MAX = 100;
+
+export class ClosedStreams {
+  readonly #locallyReset = new Set<number>();
+  readonly #skipped: (readonly [number, number])[] = [];
+  #last = 0;
+
+  /** The highest stream that the client has opened. */
+  get last(): number {
+    return this.#last;
+  }
+
+  open(stream: number): void {
+    if (stream > this.#last + 2) {
+      this.#skipped.push([this.#last, stream]);
+      if (this.#skipped.length > SKIPPED_MAX) this.#skipped.shift();
+    }
+    this.#last = stream;
+  }
+
+  /** Called when the server closes a stream before the client has finished sending. */
+  giveUp(stream: number): void {
+    this.#locallyReset.add(stream);
+    if (this.#locallyReset.size <= RESET_STREAMS_MAX) return;
+    for (const oldest of this.#locallyReset) {
+      this.#locallyReset.delete(oldest);
+      return;
+    }
+  }
+
+  /**
+   * True for a stream that the server reset, on which the client may have sent more frames before receiving the reset.
+   * `isLast` means that no further frames follow.
+   */
+  isGivenUp(stream: number, isLast: boolean): boolean {
+    return isLast ? this.#locallyReset.delete(stream) : this.#locallyReset.has(stream);
+  }
+
+  /** True if the client opened streams with higher ids first, so it can never open this one. */
+  isSkipped(stream: number): boolean {
+    return this.#skipped.some(([before, after]) => before < stream && stream < after);
+  }
+}

@@ -1,0 +1,41 @@
+/**
+ * A concurrency limiter that bounds the memory used by multi-page responses: only a few are assembled at a time, and
+ * none for a client that leaves earlier responses unread.
+ */
+import type { Caller } from '../ports.js';
+import { status } from '../services/status.js';
+
+const CONCURRENCY_MAX = 4;
+
+const waiting: (() => void)[] = [];
+let inFlight = 0;
+
+/**
+ * Waits for a permit, then assembles the rest of a response.
+ * @throws StatusError if the client has disconnected by then
+ */
+export async function inTurn<Answer>(caller: Caller, make: () => Promise<Answer>): Promise<Answer> {
+  for (;;) {
+    await acquire();
+    try {
+      if (caller.isGone()) throw status('canceled');
+      if (caller.hasRoom()) return await make();
+    } finally {
+      // Release later, so that this response is written and counts as unread before the next one starts.
+      setImmediate(release);
+    }
+    await new Promise<void>((resolve) => caller.whenRoom(resolve));
+  }
+}
+
+function acquire(): Promise<void> | null {
+  if (inFlight >= CONCURRENCY_MAX) return new Promise((resolve) => void waiting.push(resolve));
+  inFlight += 1;
+  return null;
+}
+
+function release(): void {
+  const first = waiting.shift();
+  if (first === undefined) inFlight -= 1;
+  else first();
+}

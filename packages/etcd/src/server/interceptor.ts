@@ -1,0 +1,168 @@
+/**
+ * The interceptor that wraps every call, regardless of transport. It fills in the response header, counts the call
+ * under etcd's metric names, and fails calls that require a leader when there is none.
+ */
+import type { Caller, EtcdPorts } from '../ports.js';
+import type { Method, ServerStreamMethod, StreamMethod, UnaryMethod } from '../services/method.js';
+import { asStatus, CODE, status, type StatusError } from '../services/status.js';
+import { logRefusal } from './callers.js';
+
+/** Streams survive an election, as in etcd, because reopening them costs more than rejecting a call. */
+const LEADERLESS_MS = 2_500;
+const LEADER_CHECK_MS = 250;
+
+const GRPC_TYPES = { unary: 'unary', 'server-stream': 'server_stream', stream: 'bidi_stream' } as const;
+
+/** The call counters of one method. */
+interface Counts {
+  readonly labels: string;
+  started: number;
+  /** By the status code. */
+  readonly ended: Record<number, number>;
+}
+
+export class CallInterceptor {
+  readonly #ports: EtcdPorts;
+  readonly #counts: Counts[] = [];
+  /** One function for each stream that requires a leader, which ends that stream. */
+  readonly #ends = new Set<(error: StatusError) => void>();
+  #isCheckScheduled = false;
+
+  constructor(ports: EtcdPorts) {
+    this.#ports = ports;
+  }
+
+  supervise(method: Method): Method {
+    const [service, name] = method.name.split('/');
+    const labels = `grpc_method="${name}",grpc_service="${service}",grpc_type="${GRPC_TYPES[method.kind]}"`;
+    const counts = { labels, started: 0, ended: {} };
+    this.#counts.push(counts);
+    switch (method.kind) {
+      case 'unary':
+        return this.#unary(method, counts);
+      case 'server-stream':
+        return {
+          ...method,
+          answer: (caller, request) => this.#serverStream(method, counts, caller, request),
+        };
+      case 'stream':
+        return this.#stream(method, counts);
+    }
+  }
+
+  /** Renders the /metrics page. */
+  async metrics(): Promise<string> {
+    const started = this.#counts.map(
+      ({ labels, started }) => `grpc_server_started_total{${labels}} ${started}\n`,
+    );
+    const ended = this.#counts.flatMap(({ labels, ended }) =>
+      Object.entries(CODE).map(([name, code]) => {
+        const spelt = name.replace(/^ok|^./, (first) => first.toUpperCase());
+        return `grpc_server_handled_total{grpc_code="${spelt}",${labels}} ${ended[code] ?? 0}\n`;
+      }),
+    );
+    return `${await this.#ports.metrics()}
+# HELP grpc_server_started_total Calls that have begun
+# TYPE grpc_server_started_total counter
+${started.join('')}
+# HELP grpc_server_handled_total Calls that have ended
+# TYPE grpc_server_handled_total counter
+${ended.join('')}`;
+  }
+
+  get #hasLeader(): boolean {
+    return this.#ports.replica.status().leader !== 0;
+  }
+
+  /** Ends the streams that require a leader once there has been none for too long. */
+  #scheduleLeaderCheck(leaderSeenMs: number): void {
+    if (this.#isCheckScheduled) return;
+    this.#isCheckScheduled = true;
+    setTimeout(() => {
+      this.#isCheckScheduled = false;
+      const nowMs = performance.now();
+      const lastLeaderSeenMs = this.#hasLeader ? nowMs : leaderSeenMs;
+      if (nowMs - lastLeaderSeenMs > LEADERLESS_MS) for (const end of this.#ends) end(status('noLeader'));
+      if (this.#ends.size > 0) this.#scheduleLeaderCheck(lastLeaderSeenMs);
+    }, LEADER_CHECK_MS).unref();
+  }
+
+  #unary(method: UnaryMethod, counts: Counts): UnaryMethod {
+    return {
+      ...method,
+      answer: async (caller, request) => {
+        counts.started += 1;
+        try {
+          if (caller.needsLeader && !this.#hasLeader) throw status('noLeader');
+          const response: { header?: object } = (await method.answer(caller, request)) ?? {};
+          response.header ??= caller.headers.now();
+          countEnd(counts, CODE.ok);
+          return response;
+        } catch (thrown) {
+          const error = asStatus(thrown, caller.token);
+          countEnd(counts, error.code);
+          throw error;
+        }
+      },
+    };
+  }
+
+  async *#serverStream(
+    method: ServerStreamMethod,
+    counts: Counts,
+    caller: Caller,
+    request: unknown,
+  ): AsyncGenerator<unknown> {
+    counts.started += 1;
+    // The code remains canceled if the client disconnects before the last response.
+    let code: number = CODE.canceled;
+    try {
+      if (caller.needsLeader && !this.#hasLeader) throw status('noLeader');
+      yield* method.answer(caller, request);
+      code = CODE.ok;
+    } catch (thrown) {
+      const error = asStatus(thrown, caller.token);
+      code = error.code;
+      throw error;
+    } finally {
+      countEnd(counts, code);
+    }
+  }
+
+  #stream(method: StreamMethod, counts: Counts): StreamMethod {
+    return {
+      ...method,
+      open: (caller, answers) => {
+        counts.started += 1;
+        let code: number = CODE.canceled;
+        const end = (error: StatusError | null): void => {
+          code = error?.code ?? CODE.ok;
+          this.#ends.delete(end);
+          if (error !== null) logRefusal(this.#ports, caller, `/${method.name}`, error);
+          answers.end(error);
+        };
+        const isRefused = caller.needsLeader && !this.#hasLeader;
+        const conversation = isRefused ? null : method.open(caller, { ...answers, end });
+        // Deferred, because the conversation has not been returned to the server yet.
+        if (isRefused) queueMicrotask(() => end(status('noLeader')));
+        else if (caller.needsLeader) {
+          this.#ends.add(end);
+          this.#scheduleLeaderCheck(performance.now());
+        }
+        return {
+          onMessage: (request) => conversation?.onMessage(request),
+          onEnd: () => conversation?.onEnd?.(),
+          onClosed: () => {
+            this.#ends.delete(end);
+            countEnd(counts, code);
+            conversation?.onClosed?.();
+          },
+        };
+      },
+    };
+  }
+}
+
+function countEnd({ ended }: Counts, code: number): void {
+  ended[code] = (ended[code] ?? 0) + 1;
+}

@@ -1,0 +1,139 @@
+/**
+ * Formats the timeline of a change for `kvctl explain`: when each replica proposed, accepted, persisted and applied it.
+ * The input is one line of `GET /v1/slots`. Pure.
+ */
+import type { JsonFields } from '@kvd/protocol';
+import { printable } from '../io/bytes.js';
+
+type Stage = 'arrived' | 'proposed' | 'accepted' | 'durable' | 'chosen' | 'applied';
+
+export interface ReplicaTimes extends Readonly<Record<Stage, number | null>> {
+  readonly id: number;
+  readonly silent?: boolean;
+}
+
+export interface Change {
+  readonly kind: string;
+  readonly principal?: string;
+  readonly reason?: string;
+  readonly operation?: string;
+  /** The keys, as text or as base64. */
+  readonly [field: string]: unknown;
+}
+
+export interface SlotLine {
+  /** The slot, or null if no replica has a record of it any more. */
+  readonly slot: number | null;
+  readonly ballot: string | null;
+  readonly value: 'batch' | 'configuration' | 'noop' | null;
+  readonly time?: string;
+  readonly commands: readonly Change[];
+  readonly bytes: number | null;
+  readonly revision: number | null;
+  readonly replicas: readonly ReplicaTimes[];
+}
+
+interface TimelineEvent {
+  readonly atMs: number;
+  readonly text: string;
+}
+
+/** @param about the requested change, if it was one of several in the slot */
+export function timelineText(line: SlotLine, about: Change | null): string {
+  const { slot, revision, time, replicas } = line;
+  const number = revision === null ? '' : `, revision ${revision}`;
+  const what = `${about === null ? contentOf(line) : changeText(about)}${number}`;
+  if (slot === null) {
+    return [
+      `${what}, at ${time ?? 'a time that nobody knows'}.`,
+      'How it went through the replicas is forgotten: each remembers its latest slots only, until it is restarted.',
+    ].join('\n');
+  }
+  const moments = timelineEventsOf(line);
+  const [first] = moments;
+  const lines = moments.map(({ atMs, text }, index) => `${clockText(atMs, index, first)}  ${text}`);
+  if (first === undefined) {
+    const leader = line.ballot?.split('.')[1];
+    const who =
+      leader === undefined || time === undefined ? '' : ` Replica ${leader} led, and took it up at ${time}.`;
+    lines.push(`No replica remembers when it got where.${who}`);
+  }
+  return [`${what}, in slot ${slot} of the log.`, ...lines, ...replicas.flatMap(missingStagesOf)].join('\n');
+}
+
+function contentOf({ value, commands }: SlotLine): string {
+  switch (value) {
+    case 'noop':
+      return 'Nothing: a new leader filled a gap';
+    case 'configuration':
+      return 'A change of the members';
+    case null:
+      return 'Something that the log of this replica does not have, or no longer';
+    case 'batch':
+      return commands.length === 1 ? changeText(commands[0] ?? { kind: 'nothing' }) : batchText(commands);
+  }
+}
+
+function batchText(commands: readonly Change[]): string {
+  return `${commands.length} changes:\n${commands.map((command) => `  ${changeText(command)}\n`).join('')}All`;
+}
+
+export function changeText(change: Change): string {
+  const { kind, principal, reason, operation } = change;
+  const keys = Array.isArray(change.keys) ? change.keys.map(keyOf).join(', ') : keyOf(change);
+  const by = principal === undefined ? '' : ` by ${safe(principal)}`;
+  const why = reason === undefined ? '' : ` (${safe(reason)})`;
+  const id = operation === undefined ? '' : `, operation ${operation}`;
+  return `${kind}${keys === '' ? '' : ` ${keys}`}${by}${why}${id}`;
+}
+
+/** The text of a key, or of the range from one key to another. */
+function keyOf(fields: JsonFields): string {
+  const read = (name: string): string | null => {
+    const [text, base64] = [fields[name], fields[`${name}Base64`]];
+    if (typeof text === 'string') return safe(text);
+    return typeof base64 === 'string' ? `base64:${base64}` : null;
+  };
+  const [from, to] = [read('from'), read('to')];
+  return read('key') ?? (from === null ? '' : `${from} to ${to || 'the end'}`);
+}
+
+/** These strings come from untrusted clients. Control characters must not reach the terminal. */
+const safe = (text: string): string => printable(Buffer.from(text));
+
+function timelineEventsOf({ replicas, ballot, commands }: SlotLine): TimelineEvent[] {
+  const others = commands.length > 1 ? 'the first of its batch' : 'it';
+  const texts: Readonly<Record<Stage, (id: number) => string>> = {
+    arrived: (id) => `${others} came to replica ${id}, the leader`,
+    proposed: (id) => `replica ${id} proposed it to all${ballot === null ? '' : `, at ballot ${ballot}`}`,
+    accepted: (id) => `replica ${id} accepted it`,
+    durable: (id) => `it was on the disk of replica ${id}`,
+    chosen: (id) => `replica ${id} knew that a majority has it: it is chosen`,
+    applied: (id) => `replica ${id} applied it`,
+  };
+  const stages = Object.keys(texts) as Stage[];
+  return replicas
+    .flatMap((replica) =>
+      stages.flatMap((stage) => {
+        const atMs = replica[stage];
+        return atMs === null ? [] : [{ atMs, text: texts[stage](replica.id) }];
+      }),
+    )
+    .sort((a, b) => a.atMs - b.atMs);
+}
+
+/** Formats the first event as a time of day, and later ones as an offset from it. */
+function clockText(atMs: number, index: number, first: TimelineEvent | undefined): string {
+  if (index === 0 || first === undefined) return new Date(atMs).toISOString().slice(11, 23);
+  return `+${(atMs - first.atMs).toFixed(1)} ms`.padStart(12);
+}
+
+/** The steps that a replica has not reported for the slot. */
+function missingStagesOf({ id, silent, accepted, durable, chosen, applied }: ReplicaTimes): string[] {
+  if (silent === true) return [`Replica ${id} does not answer.`];
+  if (applied !== null) return [];
+  if (chosen !== null) return [`Replica ${id} has not applied it, or keeps no state.`];
+  if (durable !== null) return [`Replica ${id} has it on disk, and has not heard that it is chosen.`];
+  if (accepted !== null) return [`Replica ${id} waits for its disk.`];
+  return [`Replica ${id} remembers nothing of it: it did not get it, or has been restarted since.`];
+}

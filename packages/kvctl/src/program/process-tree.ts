@@ -1,0 +1,192 @@
+/**
+ * Finds and terminates the process tree of a program that kvctl runs: the program and all its descendants. Reads /proc
+ * or runs ps, so no native add-on is needed. Windows has neither, and no signals; there, taskkill terminates the tree.
+ */
+import { execFileSync, spawnSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
+import { readdirSync, readFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+/** The environment variable that holds the marks of all kvctl ancestors of a process. */
+const VARIABLE = 'KVD_RUN_BY';
+const POLL_MS_MIN = 20;
+const POLL_MS_MAX = 250;
+
+export class ProcessTree {
+  /** The termination started by end(). Null before that call, and once all processes have exited. */
+  ending: Promise<void> | null = null;
+  private killAtMs = Number.POSITIVE_INFINITY;
+  private sparesDaemons = true;
+  /** The processes found by the last scan. */
+  private known = new Set<number>();
+
+  /** `mark` is in the environment of every process of the program. */
+  constructor(readonly mark = randomBytes(12).toString('hex')) {}
+
+  /** The environment that the program must be started with. */
+  get env(): Record<string, string> {
+    const outer = process.env[VARIABLE];
+    return { [VARIABLE]: outer === undefined ? this.mark : `${outer},${this.mark}` };
+  }
+
+  /** Records the pid of the program itself. */
+  began(pid: number): void {
+    this.known.add(pid);
+  }
+
+  /** Forgets the pid of the program after it exits, because the pid may be reused. */
+  ended(pid: number): void {
+    this.known.delete(pid);
+  }
+
+  signal(name: NodeJS.Signals): void {
+    for (const pid of this.alive(false)) send(pid, name);
+  }
+
+  /** Returns the running processes. `sparesDaemons` excludes those that started their own session. */
+  alive(sparesDaemons: boolean): number[] {
+    const all = process.platform === 'win32' ? stillRunning(this.known) : processes(this.mark);
+    const found = descendants(all, this.known).filter(({ pid }) => pid !== process.pid);
+    this.known = new Set(found.map(({ pid }) => pid));
+    const session = all.find(({ pid }) => pid === process.pid)?.session;
+    return found.filter((each) => !sparesDaemons || each.session === session).map(({ pid }) => pid);
+  }
+
+  /**
+   * Sends SIGTERM to all processes, and SIGKILL to those still running after `graceMs`. Resolves when all have exited.
+   */
+  end(graceMs: number, { sparesDaemons = false } = {}): Promise<void> {
+    this.killAtMs = Math.min(this.killAtMs, performance.now() + graceMs);
+    this.sparesDaemons &&= sparesDaemons;
+    this.ending ??= this.endAll().finally(() => {
+      this.ending = null;
+    });
+    return this.ending;
+  }
+
+  private async endAll(): Promise<void> {
+    const signaled = new Set<number>();
+    let pollMs = POLL_MS_MIN;
+    for (;;) {
+      const left = this.alive(this.sparesDaemons);
+      if (left.length === 0) return;
+      const isLate = performance.now() >= this.killAtMs;
+      for (const pid of left) {
+        if (isLate) send(pid, 'SIGKILL');
+        else if (!signaled.has(pid)) {
+          send(pid, 'SIGTERM');
+          // A stopped process gets SIGTERM only when it continues.
+          send(pid, 'SIGCONT');
+        }
+        signaled.add(pid);
+      }
+      await sleep(pollMs);
+      pollMs = Math.min(POLL_MS_MAX, pollMs * 1.5);
+    }
+  }
+}
+
+function send(pid: number, signal: NodeJS.Signals): void {
+  if (process.platform === 'win32' && (signal === 'SIGCONT' || killTree(pid))) return;
+  try {
+    process.kill(pid, signal);
+  } catch {
+    // The process has exited, or belongs to another user. end() keeps waiting for it.
+  }
+}
+
+/** Kills a Windows process and its descendants immediately. Returns false on failure. */
+function killTree(pid: number): boolean {
+  // Use the full path, because Windows searches the current directory first.
+  const taskkill = `${process.env['SystemRoot'] ?? 'C:\\Windows'}\\System32\\taskkill.exe`;
+  return spawnSync(taskkill, ['/pid', String(pid), '/t', '/f'], { stdio: 'ignore' }).status === 0;
+}
+
+function stillRunning(pids: ReadonlySet<number>): Process[] {
+  return [...pids].filter(isRunning).map((pid) => ({ pid, parent: 0, session: 0, isMarked: false }));
+}
+
+function isRunning(pid: number): boolean {
+  try {
+    return process.kill(pid, 0);
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'EPERM';
+  }
+}
+
+interface Process {
+  readonly pid: number;
+  readonly parent: number;
+  /** 0 when unknown. */
+  readonly session: number;
+  /** True when the mark is in its environment. */
+  readonly isMarked: boolean;
+}
+
+/** Returns all running processes, without zombies. */
+function processes(mark: string): Process[] {
+  if (process.platform !== 'linux') return fromPs();
+  return readdirSync('/proc')
+    .map(Number)
+    .filter((pid) => pid > 0)
+    .flatMap((pid) => {
+      const [state = 'X', parent, , session] = statOf(pid);
+      if (state === 'Z' || state === 'X') return [];
+      return {
+        pid,
+        parent: Number(parent),
+        session: Number(session),
+        isMarked: readProc(pid, 'environ').includes(mark),
+      };
+    });
+}
+
+/**
+ * Returns the processes in `known` and all their descendants. Orphans are reparented when their parent exits, so they
+ * are found by the mark, which every process inherits in its environment.
+ */
+function descendants(all: readonly Process[], known: ReadonlySet<number>): Process[] {
+  const found = new Map(
+    all.filter(({ pid, isMarked }) => isMarked || known.has(pid)).map((each) => [each.pid, each]),
+  );
+  for (let before = -1; found.size > before; ) {
+    before = found.size;
+    for (const each of all) if (found.has(each.parent)) found.set(each.pid, each);
+  }
+  return [...found.values()];
+}
+
+/** True when Ctrl-C at the terminal reaches this process and the program that it runs. */
+export function isInForeground(): boolean {
+  if (process.platform !== 'linux') return process.stdin.isTTY || process.stderr.isTTY;
+  const [, , group, , , foreground] = statOf(process.pid);
+  return group === foreground;
+}
+
+/**
+ * Returns the fields of /proc/PID/stat: state, parent, group, session, terminal, the terminal's foreground group, and
+ * so on. Index 19 is the start time in ticks since boot. Empty if the process is gone. See proc(5).
+ */
+export function statOf(pid: number): string[] {
+  const stat = readProc(pid, 'stat');
+  // The program name, which precedes these fields, may contain spaces and parentheses.
+  return stat === '' ? [] : stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+}
+
+/** Empty when the process is gone, or belongs to another user and may not be read. */
+function readProc(pid: number, file: string): string {
+  try {
+    return readFileSync(`/proc/${pid}/${file}`, 'latin1');
+  } catch {
+    return '';
+  }
+}
+
+function fromPs(): Process[] {
+  const text = execFileSync('ps', ['-A', '-o', 'pid=,ppid=,stat='], { encoding: 'utf8' });
+  return text.split('\n').flatMap((line) => {
+    const [pid, parent, state = 'Z'] = line.trim().split(/\s+/);
+    if (state.startsWith('Z')) return [];
+    return [{ pid: Number(pid), parent: Number(parent), session: 0, isMarked: false }];
+  });
+}

@@ -1,0 +1,68 @@
+/**
+ * A client for reading and changing a cluster's tokens and permissions, either over HTTP or as the owner of a replica's
+ * machine (tokens.ts in @kvd/protocol).
+ */
+import {
+  type JsonFields,
+  OWNER_REQUEST_FILE,
+  type OwnerResponse,
+  type OwnerRequest,
+  TOKEN_PREFIX,
+  tokenHeaders,
+  type TokenId,
+} from '@kvd/protocol';
+import { randomBytes, randomUUID } from 'node:crypto';
+import { chownSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { reasonOf, refused, unavailable, usage } from '../errors.js';
+import { fieldsIn, parseObject } from '../http.js';
+import { requestCluster, type ClusterAccess } from '../replicas.js';
+import { until } from '../stop.js';
+
+export function newToken(): string {
+  return `${TOKEN_PREFIX}${randomBytes(32).toString('base64url')}`;
+}
+
+/** A retried change is applied only once, because all attempts share one idempotency key. */
+export function changeAuth(access: ClusterAccess, body: unknown): Promise<JsonFields> {
+  return requestCluster(access, parseObject, 'POST', '/v1/auth', body, { 'idempotency-key': randomUUID() });
+}
+
+/**
+ * Returns the authentication status. With `list`, an admin also gets the list of tokens. `token` overrides the token
+ * that kvctl sends.
+ */
+export function fetchAuthStatus(access: ClusterAccess, list = false, token = ''): Promise<JsonFields> {
+  return requestCluster(
+    access,
+    parseObject,
+    'GET',
+    list ? '/v1/auth?tokens=true' : '/v1/auth',
+    undefined,
+    tokenHeaders(token),
+  );
+}
+
+/**
+ * Resets the secret of the `admin` token through the data directory of a replica that runs on this machine.
+ * @throws CliError usage, refused, unavailable
+ */
+export async function recoverAdmin(dataDirectory: string, id: TokenId, timeoutMs: number): Promise<void> {
+  const file = path.join(dataDirectory, OWNER_REQUEST_FILE);
+  try {
+    const { uid, gid } = statSync(path.join(dataDirectory, 'identity.json'));
+    writeFileSync(file, JSON.stringify({ id } satisfies OwnerRequest), { mode: 0o600 });
+    // kvd may run as a user other than root.
+    if (process.getuid?.() === 0) chownSync(file, uid, gid);
+  } catch (error) {
+    throw usage(`${dataDirectory} is not the data directory of a replica: ${reasonOf(error)}`);
+  }
+  // kvd writes its response into the file. An incomplete response parses as having no fields.
+  const answer = (): Partial<OwnerResponse> => fieldsIn(readFileSync(file, 'utf8'));
+  await until(timeoutMs, () => answer().refused !== undefined);
+  const reason = answer().refused;
+  rmSync(file, { force: true });
+  if (reason === undefined)
+    throw unavailable('no answer: a replica has to run on this directory, and its cluster needs a leader');
+  if (reason !== '') throw refused(reason);
+}

@@ -1,0 +1,254 @@
+/**
+ * The archive spool: retains log entries for an archiver that is offline. They go into separate files next to the log,
+ * because the log is read on every start and must stay small. The entries are chosen and immutable, so data safety does
+ * not depend on these files. They are deleted when the archiver is back, or when disk space runs low.
+ *
+ * Rule: while spool files exist, the log is not truncated beyond their end (`logNeededFrom`), so there is no gap
+ *   between the spool and the log.
+ */
+import { rm } from 'node:fs/promises';
+import type { Slot } from '@kvd/paxos';
+import { reasonOf } from '@kvd/protocol';
+import type { LogStore, ReplicaStatus } from '@kvd/replica';
+import {
+  ArchiveError,
+  ArchiveDirectory,
+  blocksOf,
+  encodeLogItem,
+  type KvState,
+  SegmentBuilder,
+  type SegmentName,
+  type DecodedLogItem,
+} from '@kvd/store';
+import { type Fields, readLog } from '../basics.js';
+import { type Clock, every, type Timer } from '../clock.js';
+import type { LogReaders } from './log-readers.js';
+
+/** The size limit of the spool. It also never uses more disk space than it leaves free. */
+const BYTES_MAX = 1024 * 1024 * 1024;
+const PART_BYTES = 4 * 1024 * 1024;
+const PAGE_BYTES = 256 * 1024;
+/** A reader that still lacks slots chosen this long ago is considered offline or too slow. */
+const BEHIND_MS = 45_000;
+/**
+ * So is a reader that lags by this multiple of the slots that the log retains for other replicas. For readers, the log
+ * retains ten times that number of slots.
+ */
+const BEHIND_TIMES = 5;
+const FREE_BYTES_MIN = 256 * 1024 * 1024;
+const POLL_MS = 1_000;
+/** The delay before the next attempt after the disk was full or failed. */
+const PAUSE_MS = 60_000;
+
+/** This replica's log, as seen by the code that copies it. */
+export interface LogSource {
+  readonly log: Pick<LogStore, 'read'>;
+  /** The range of slots that the on-disk log holds and knows to be chosen. */
+  readonly held: () => { readonly cutThrough: Slot; readonly chosenThrough: Slot };
+  readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId' | 'ready'>;
+  readonly version: string;
+}
+
+/** Encodes the header block that identifies the cluster and replica whose log follows. */
+export function originOf({ status, version }: LogSource, firstSlot: Slot): Buffer {
+  const { clusterId, id: replicaId } = status();
+  return encodeLogItem({ type: 'origin', clusterId, replicaId, version, firstSlot });
+}
+
+interface ArchiveSpoolPorts extends LogSource {
+  /** A witness stays at slot 0 forever and spools nothing. */
+  readonly state: Pick<KvState, 'durable'>;
+  readonly readers: Pick<LogReaders, 'firstFrom'>;
+  readonly snapshotSlots: number;
+  readonly freeBytes: () => number;
+  readonly clock: Clock;
+  readonly nowMs: () => number;
+  readonly tell: (event: string, fields: Fields) => void;
+}
+
+interface SpoolPart extends SegmentName {
+  readonly bytes: number;
+}
+
+export class ArchiveSpool {
+  readonly #ports: ArchiveSpoolPorts;
+  readonly #folder: ArchiveDirectory;
+  /** In ascending order, without gaps. */
+  #parts: SpoolPart[] = [];
+  /** The next part, being built in memory. Null while the spool is inactive. */
+  #next: SegmentBuilder | null = null;
+  /** The next slot to add to that part. */
+  #nextSlot: Slot = 0;
+  /** Samples of the log position over the last BEHIND_MS. */
+  readonly #marks: { readonly slot: Slot; readonly atMs: number }[] = [];
+  #notBeforeMs = 0;
+  #timer: Timer | null = null;
+  #work: Promise<void> = Promise.resolve();
+  #isStopped = false;
+
+  constructor(path: string, ports: ArchiveSpoolPorts) {
+    this.#ports = ports;
+    this.#folder = new ArchiveDirectory(path);
+  }
+
+  /** The first slot in the spool files, or Infinity if there are none. */
+  get first(): Slot {
+    return this.#parts[0]?.first ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** The first slot that the log must retain. */
+  get logNeededFrom(): Slot {
+    if (this.#next === null) return this.#neededFrom;
+    return this.#next.isEmpty ? this.#nextSlot : this.#next.first;
+  }
+
+  /** The first slot that a reader still needs. A reader that needs slots that are gone takes a new base snapshot. */
+  get #neededFrom(): Slot {
+    const { readers, held } = this.#ports;
+    return readers.firstFrom(Math.min(this.first, held().cutThrough + 1));
+  }
+
+  has(slot: Slot): boolean {
+    return this.first <= slot && slot <= (this.#parts.at(-1)?.last ?? 0);
+  }
+
+  /** Yields the items of the file that contains `slot`, starting at that slot. */
+  async *read(slot: Slot): AsyncGenerator<DecodedLogItem> {
+    const part = this.#parts.find(({ first, last }) => first <= slot && slot <= last);
+    if (part === undefined) return;
+    try {
+      for await (const read of blocksOf(this.#folder, part)) {
+        const { item } = read;
+        if (item.type === 'origin') {
+          const origin = { ...item, firstSlot: slot };
+          yield { item: origin, bytes: encodeLogItem(origin) };
+        } else if ((item.type === 'entry' || item.type === 'state') && item.slot >= slot) yield read;
+      }
+    } catch (error) {
+      // The reader has to get these slots elsewhere. A file that was deleted was not needed by any reader.
+      if (error instanceof ArchiveError) await this.#end(reasonOf(error));
+    }
+  }
+
+  /** Resumes the spool that an earlier process left, and then checks for work once a second. */
+  async start(): Promise<void> {
+    await this.#open();
+    if (!this.#isStopped) this.#timer = every(this.#ports.clock, POLL_MS, () => (this.#work = this.#poll()));
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    this.#timer?.cancel();
+    await this.#work;
+  }
+
+  async #open(): Promise<void> {
+    const { status, held } = this.#ports;
+    try {
+      const isOurs = (await this.#folder.clusterId()) === status().clusterId;
+      await this.#folder.tidy();
+      for (const part of isOurs ? (await this.#folder.list()).parts : [])
+        this.#parts.push({ ...part, bytes: await this.#folder.size(part.name) });
+    } catch {
+      // There is no spool, or it cannot be read.
+      this.#parts = [];
+    }
+    const next = (this.#parts.at(-1)?.last ?? 0) + 1;
+    const isContiguous = this.#parts.every(
+      ({ first }, i) => first === (this.#parts[i - 1]?.last ?? first - 1) + 1,
+    );
+    if (this.#parts.length > 0 && isContiguous && next > held().cutThrough) this.#begin(next);
+    else await this.#drop();
+  }
+
+  async #poll(): Promise<void> {
+    const { held, tell, freeBytes, nowMs } = this.#ports;
+    this.#mark();
+    const from = this.#neededFrom;
+    const isBehind = this.#isBehind(from);
+    const { cutThrough } = held();
+    try {
+      if (this.#next === null) {
+        if (!isBehind || freeBytes() < FREE_BYTES_MIN || nowMs() < this.#notBeforeMs) return;
+        await this.#folder.create();
+        await this.#folder.found(this.#ports.status().clusterId);
+        this.#begin(from);
+        tell('log-kept', { from });
+      }
+      if (!isBehind && from > cutThrough) return await this.#end('nobody needs it any more');
+      if (this.#nextSlot <= cutThrough) return await this.#end('this replica took a snapshot');
+      await this.#forgetBefore(from);
+      const bytes = this.#parts.reduce((sum, part) => sum + part.bytes, 0);
+      if (bytes > Math.min(BYTES_MAX, freeBytes())) return await this.#end(`it takes ${bytes} bytes`);
+      if (isBehind) await this.#spoolNewEntries();
+    } catch (error) {
+      await this.#end(reasonOf(error));
+    }
+  }
+
+  #begin(slot: Slot): void {
+    this.#next = new SegmentBuilder(originOf(this.#ports, slot));
+    this.#nextSlot = slot;
+  }
+
+  async #end(reason: string): Promise<void> {
+    await this.#drop();
+    this.#notBeforeMs = this.#ports.nowMs() + PAUSE_MS;
+    this.#ports.tell('log-kept-no-more', { reason });
+  }
+
+  async #drop(): Promise<void> {
+    this.#next = null;
+    this.#parts = [];
+    await rm(this.#folder.path, { recursive: true, force: true }).catch(() => undefined);
+  }
+
+  /** Copies new log entries to the spool. */
+  async #spoolNewEntries(): Promise<void> {
+    const { state, log, held, status, snapshotSlots } = this.#ports;
+    const { slot, revision, stateHash } = state.durable;
+    const through = Math.min(slot, held().chosenThrough);
+    while (this.#next !== null && this.#nextSlot <= through && !this.#isStopped) {
+      const entries = await readLog(log, this.#nextSlot, through, PAGE_BYTES).catch(() => []);
+      // The log has failed or is being reloaded.
+      if (entries[0]?.slot !== this.#nextSlot) return;
+      for (const entry of entries) {
+        const item = { type: 'entry', ...entry } as const;
+        this.#next.add({ item, bytes: encodeLogItem(item) });
+      }
+      this.#nextSlot += entries.length;
+      // Record the state hash only when the replica is ready: an untrusted state would look like corruption.
+      if (this.#nextSlot > slot && status().ready) {
+        const item = { type: 'state', slot, revision, stateHash } as const;
+        this.#next.add({ item, bytes: encodeLogItem(item) });
+      }
+      const { first, last, bytes } = this.#next;
+      if (bytes < PART_BYTES && last - first < snapshotSlots) continue;
+      const part = await this.#next.write(this.#folder, 0);
+      this.#next = this.#next.next();
+      this.#parts.push({ ...part, bytes });
+    }
+  }
+
+  async #forgetBefore(slot: Slot): Promise<void> {
+    const read = this.#parts.filter(({ last }) => last < slot);
+    if (read.length === 0) return;
+    this.#parts = this.#parts.slice(read.length);
+    await this.#folder.remove(read.map(({ name }) => name));
+  }
+
+  /** Records the current end of the log with a timestamp. */
+  #mark(): void {
+    const marks = this.#marks;
+    const atMs = this.#ports.nowMs();
+    marks.push({ slot: this.#ports.state.durable.slot, atMs });
+    while (atMs - (marks[1]?.atMs ?? atMs) >= BEHIND_MS) marks.shift();
+  }
+
+  #isBehind(from: Slot): boolean {
+    const { nowMs, state, snapshotSlots } = this.#ports;
+    const [oldest] = this.#marks;
+    const lacksOld = oldest !== undefined && nowMs() - oldest.atMs >= BEHIND_MS && from <= oldest.slot;
+    return lacksOld || state.durable.slot - from > BEHIND_TIMES * snapshotSlots;
+  }
+}

@@ -1,0 +1,217 @@
+/**
+ * The origin check, which runs before routing: CORS, and protection against CSRF and DNS rebinding. A browser sends
+ * requests on behalf of any open page, so any page could otherwise use every replica that its user can reach. Headers
+ * that a page cannot forge show where a request comes from:
+ *
+ * - `Origin` and `Sec-Fetch-Site` identify the page that sent it. Non-browser clients send neither.
+ * - `Host` reveals a page whose own name was made to resolve to 127.0.0.1 (DNS rebinding). The browser treats the
+ *   replica as that page's server, and may omit the other two headers.
+ *
+ * checkOrigin() makes the decision, and enforceOriginCheck() applies it.
+ */
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import { isIPv4 } from 'node:net';
+import { hostname } from 'node:os';
+import { KvdError } from '@kvd/protocol';
+import { isLoopback } from '../network/loopback.js';
+import { parseAddress } from '../options/addresses.js';
+import { hostIn, originIn } from '../options/names.js';
+import type { KvdOptions } from '../options/options.js';
+import { COMMON_HEADERS } from './respond.js';
+
+export interface OriginRules {
+  /** The names of this replica and those of --allow-host, as hostIn() returns them. */
+  readonly hosts: ReadonlySet<string>;
+  /** The origins of --allow-origin, as originIn() returns them. */
+  readonly origins: ReadonlySet<string>;
+  /**
+   * Whether this is the origin of a page served by a member. If that member dies, its page fails over to another one.
+   * Absent if there are no other members.
+   */
+  readonly isOfMember?: (origin: string) => boolean;
+}
+
+/** The properties of a request that the origin check uses. A header that was not sent is undefined. */
+export interface RequestOrigin {
+  readonly method: string;
+  readonly path: string;
+  readonly overLoopback: boolean;
+  readonly host: string | undefined;
+  readonly origin: string | undefined;
+  /** The header `Sec-Fetch-Site`. */
+  readonly site: string | undefined;
+  /** The method named in a CORS preflight request. */
+  readonly wantedMethod: string | undefined;
+}
+
+export type OriginDecision =
+  | { readonly type: 'taken' }
+  /** From a page allowed by --allow-origin, which may read the response. */
+  | { readonly type: 'shared'; readonly origin: string; readonly isOfMember: boolean }
+  /** A CORS preflight request from such a page. */
+  | { readonly type: 'preflight'; readonly origin: string }
+  | { readonly type: 'refused'; readonly message: string };
+
+/**
+ * Non-browser clients may use any host name for these paths over loopback. A tunnel that ends on this machine makes
+ * peers use the tunnel's name, and a supervisor would restart a replica whose health check it cannot reach. A page
+ * gains nothing from them: browsers send `Origin` with every WebSocket, and health checks reveal nothing about the
+ * data.
+ */
+const ANY_HOST = new Set(['/peer', '/livez', '/readyz']);
+
+/**
+ * The console page, which itself reveals nothing about the cluster. Other pages may link to it, as the consoles of
+ * other replicas do. The requests that it then makes come from this replica's own origin.
+ */
+const CONSOLE = '/';
+
+/** The responses to third-party pages, that is, pages not served by the cluster. */
+const foreign = new WeakSet<ServerResponse>();
+
+const METHODS = 'GET, HEAD, PUT, POST, DELETE';
+/** The response headers exposed to cross-origin pages, in addition to the CORS-safelisted ones. */
+const READABLE = [
+  'Kvd-Revision',
+  'Kvd-Create-Revision',
+  'Kvd-Mod-Revision',
+  'Kvd-Version',
+  'Kvd-Lease',
+  'Kvd-Compact-Revision',
+  'Kvd-Content-Hash',
+  'Allow',
+  'Retry-After',
+].join(', ');
+const PREFLIGHT_SECONDS = 600;
+
+/** @param members returns the current addresses of all members */
+export function originRules(
+  { listen, allowHosts, allowOrigins }: Pick<KvdOptions, 'listen' | 'allowHosts' | 'allowOrigins'>,
+  address: string,
+  members: () => readonly string[] = () => [],
+  scheme: 'http' | 'https' = 'http',
+): OriginRules {
+  const own = [parseAddress(address).host, listen?.host ?? '', hostname()].map(hostIn);
+  const hosts = [...own, ...allowHosts].filter((host) => host !== null);
+  const isOfMember = (origin: string): boolean =>
+    members().some((member) => originsOf(scheme, member).includes(origin));
+  return { hosts: new Set(hosts), origins: new Set(allowOrigins), isOfMember };
+}
+
+/** A page on the same machine as its replica may have been opened as `localhost`. */
+function originsOf(scheme: string, address: string): readonly (string | null)[] {
+  const { host, port } = parseAddress(address);
+  const local = isLoopback(host) ? [`${scheme}://localhost:${port}`] : [];
+  return [`${scheme}://${address}`, ...local].map(originIn);
+}
+
+export function checkOrigin(visit: RequestOrigin, rules: OriginRules): OriginDecision {
+  const { method, host, origin, site, wantedMethod } = visit;
+  const isFromPage = origin !== undefined || site !== undefined;
+  if (visit.overLoopback && (isFromPage || !ANY_HOST.has(visit.path))) {
+    const message = whyForeignHost(host, rules);
+    if (message !== null) return { type: 'refused', message };
+  }
+  if (!isFromPage) return { type: 'taken' };
+  const page = originIn(origin ?? '') ?? '';
+  const isOfMember = rules.isOfMember?.(page) === true && !isOwnPage(visit);
+  if (origin !== undefined && (rules.origins.has(page) || isOfMember)) {
+    if (method === 'OPTIONS' && wantedMethod !== undefined) return { type: 'preflight', origin };
+    return { type: 'shared', origin, isOfMember };
+  }
+  const isLink = visit.path === CONSOLE && method === 'GET' && origin === undefined;
+  if (isLink || isOwnPage(visit)) return { type: 'taken' };
+  return { type: 'refused', message: whyForeignPage(origin) };
+}
+
+/** Returns why a request for this host is rejected, or null. HTTP/1.0 clients may omit `Host`; browsers never do. */
+function whyForeignHost(host: string | undefined, { hosts }: OriginRules): string | null {
+  if (host === undefined || host === '') return null;
+  // Fast path: most requests name an IPv4 address, and parsing a URL is slower.
+  if (isIPv4(host.slice(0, host.indexOf(':')))) return null;
+  const name = hostIn(host);
+  if (name === null) return `${JSON.stringify(host)} is not a host`;
+  const isAddress = name.startsWith('[') || isIPv4(name);
+  if (isAddress || !name.includes('.') || hosts.has(name)) return null;
+  return `${name} is not a name of this replica: to use it, start kvd with --allow-host ${name}`;
+}
+
+/** Whether this replica served the page, or the user typed the address. */
+function isOwnPage({ host = '', origin, site }: RequestOrigin): boolean {
+  // The browser did the comparison, so this also holds behind a proxy that rewrites `Host`.
+  if (site === 'same-origin') return true;
+  if (site !== undefined && site !== 'none') return false;
+  if (origin === undefined) return true;
+  const page = originIn(origin);
+  if (page === null || hostIn(host) === null) return false;
+  // A proxy may terminate TLS in front of this replica, so use the scheme of the page.
+  return page === originIn(`${page.slice(0, page.indexOf(':'))}://${host}`);
+}
+
+function whyForeignPage(origin: string | undefined): string {
+  const page = originIn(origin ?? '');
+  if (page !== null)
+    return `pages of ${page} may not use this replica: to let them, start kvd with --allow-origin ${page}`;
+  return 'a browser sent this for a page that this replica did not serve: type the address, or start kvd with --allow-origin URL for pages of your own';
+}
+
+/**
+ * Applies the origin check, and sets the CORS headers if the page may read the response. Returns false for a preflight
+ * request, which is answered here.
+ * @throws KvdError KVD_FORBIDDEN
+ */
+export function enforceOriginCheck(
+  request: IncomingMessage,
+  response: ServerResponse,
+  path: string,
+  rules: OriginRules,
+): boolean {
+  const decision = checkOrigin(requestOriginOf(request, path), rules);
+  if (decision.type === 'taken') return true;
+  if (decision.type === 'refused') throw new KvdError('KVD_FORBIDDEN', decision.message);
+  response.setHeader('Access-Control-Allow-Origin', decision.origin);
+  response.setHeader('Access-Control-Allow-Credentials', 'true');
+  response.setHeader('Vary', 'Origin');
+  if (decision.type === 'shared') {
+    if (!decision.isOfMember) foreign.add(response);
+    response.setHeader('Access-Control-Expose-Headers', READABLE);
+    return true;
+  }
+  const { headers } = request;
+  response.writeHead(204, {
+    ...COMMON_HEADERS,
+    'Access-Control-Allow-Methods': METHODS,
+    'Access-Control-Allow-Headers': headers['access-control-request-headers'] ?? '',
+    'Access-Control-Max-Age': PREFLIGHT_SECONDS,
+    // Chromium requires this for public pages that access a private address.
+    ...('access-control-request-private-network' in headers && {
+      'Access-Control-Allow-Private-Network': 'true',
+    }),
+  });
+  response.end();
+  return false;
+}
+
+/** Whether the request comes from an --allow-origin page that no replica served. */
+export function isThirdPartyRequest(response: ServerResponse): boolean {
+  return foreign.has(response);
+}
+
+/** Returns why a WebSocket is refused, or null. */
+export function whyNoWebSocket(request: IncomingMessage, path: string, rules: OriginRules): string | null {
+  const decision = checkOrigin(requestOriginOf(request, path), rules);
+  return decision.type === 'refused' ? decision.message : null;
+}
+
+function requestOriginOf({ method = '', headers, socket }: IncomingMessage, path: string): RequestOrigin {
+  const one = (name: string): string | undefined => headers[name]?.toString();
+  return {
+    method,
+    path,
+    overLoopback: isLoopback(socket.remoteAddress ?? ''),
+    host: headers.host,
+    origin: headers.origin,
+    site: one('sec-fetch-site'),
+    wantedMethod: one('access-control-request-method'),
+  };
+}

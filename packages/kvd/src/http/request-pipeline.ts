@@ -1,0 +1,86 @@
+/** HTTP pipelining: orders the requests of one connection, and aborts them when it closes. */
+import type { IncomingMessage, ServerResponse } from 'node:http';
+
+const READS = new Set(['GET', 'HEAD', 'OPTIONS']);
+
+/** A request, from its arrival until its response is sent or its connection closes. */
+export class Exchange {
+  readonly #onEnd: (() => void)[] = [];
+  #isOver = false;
+
+  constructor(
+    readonly request: IncomingMessage,
+    readonly response: ServerResponse,
+  ) {}
+
+  get isRead(): boolean {
+    return READS.has(this.request.method ?? '');
+  }
+
+  /** Calls `task` when the exchange finishes, or immediately if it already has. */
+  whenOver(task: () => void): void {
+    if (this.#isOver) task();
+    else this.#onEnd.push(task);
+  }
+
+  end(): void {
+    if (this.#isOver) return;
+    this.#isOver = true;
+    for (const task of this.#onEnd) task();
+  }
+}
+
+/** The pending requests of a connection. */
+export class RequestPipeline {
+  readonly exchanges = new Set<Exchange>();
+  /** The next request waits for the last write and, if it is a write itself, for the reads after it. */
+  #lastWrite: Exchange | null = null;
+  #readsSince = new Set<Exchange>();
+
+  /**
+   * Adds a request and returns those that it must wait for. Pipelined requests are executed in order, except that reads
+   * may run concurrently. (RFC 9112, 9.3.2)
+   */
+  join(exchange: Exchange): readonly Exchange[] {
+    const change = this.#lastWrite === null ? [] : [this.#lastWrite];
+    const reads = this.#readsSince;
+    this.exchanges.add(exchange);
+    exchange.whenOver(() => this.#leave(exchange));
+    if (exchange.isRead) {
+      reads.add(exchange);
+      return change;
+    }
+    this.#lastWrite = exchange;
+    this.#readsSince = new Set();
+    return [...change, ...reads];
+  }
+
+  #leave(exchange: Exchange): void {
+    this.exchanges.delete(exchange);
+    this.#readsSince.delete(exchange);
+    if (this.#lastWrite === exchange) this.#lastWrite = null;
+  }
+
+  /** True if a fully received request has no response yet. */
+  get owesAnswer(): boolean {
+    for (const { request } of this.exchanges) if (request.complete) return true;
+    return false;
+  }
+
+  /**
+   * Aborts all requests, because the connection has closed. Node closes only the response that it is currently sending,
+   * and drops the queued ones silently.
+   */
+  end(): void {
+    for (const { response } of this.exchanges) {
+      if (response.socket !== null) continue;
+      response.destroy();
+      response.emit('close');
+    }
+  }
+}
+
+/** Resolves when all the exchanges have finished. */
+export function allFinished(exchanges: readonly Exchange[]): Promise<unknown> {
+  return Promise.all(exchanges.map((each) => new Promise<void>((resolve) => each.whenOver(resolve))));
+}

@@ -1,0 +1,211 @@
+/**
+ * Authorizes the requests that this process serves by itself: status, metrics, chaos, backups and new connections.
+ * Everything else is authorized by the state machine (RIGHTS.md, "Where it is decided").
+ *
+ * The local state may be stale, and a witness has none. So the leader is consulted before a request is rejected, and
+ * before admin permissions are granted. A witness always consults it. If the leader does not respond, the last known
+ * result applies.
+ */
+import {
+  ADMIN,
+  ANY_TOKEN,
+  principalOf,
+  type AuthReport,
+  type RequiredPermission,
+  NO_TOKEN,
+  type Refusal,
+  refusalOf,
+  type Response,
+  type TokenId,
+} from '@kvd/protocol';
+import { CapacityLimiter, within } from '../basics.js';
+
+interface AuthorizerPorts {
+  readonly isWitness: boolean;
+  /** Without TLS, the cluster is treated as open (no authentication) until the members are known. */
+  readonly hasTls: boolean;
+  readonly hasLeader: () => boolean;
+  /** Authorizes against this replica's state. */
+  readonly refusalOf: (needs: readonly RequiredPermission[], token: TokenId) => Refusal | null;
+  /** Whether this replica's state was empty at startup. */
+  readonly isNew: boolean;
+  /** Whether the replica is stuck on an apply failure. Default: false. */
+  readonly isStuck?: () => boolean;
+  /** Sends the leader an `auth` request with the token and the given timeout. */
+  readonly ask: (token: TokenId, timeoutMs: number) => Promise<Response>;
+}
+
+interface CachedReport {
+  readonly report: AuthReport;
+  readonly atMs: number;
+}
+
+/** A witness queries the leader at most once per token in this time. */
+const CACHE_TTL_MS = 1_000;
+/**
+ * Timeouts for the leader's response: the long one if the request would otherwise be rejected, and the short one if it
+ * would otherwise be allowed.
+ */
+const LEADER_TIMEOUT_MS = 1_000;
+const CONFIRMATION_MS = 200;
+/**
+ * The timeout while nothing is known yet. The leader does not respond to a replica that is not yet a member, and kvctl
+ * waits one second for the status of such a replica.
+ */
+const FIRST_LEADER_MS = 400;
+const CACHE_MAX = 1_000;
+/**
+ * The limit on in-flight queries to the leader, applied separately to tokens known here to be valid and to all others.
+ * Unauthenticated clients can present any number of tokens.
+ */
+const QUERIES_MAX = 256;
+const TOO_MANY: Refusal = { code: 'KVD_UNAVAILABLE', message: 'too many others are being judged; try again' };
+const NO_OWNERS = { ofSession: () => undefined, ofLease: () => undefined, keysOfLease: () => [] };
+const ANONYMOUS_REPORT: AuthReport = { enabled: true, name: '', admin: false, tokens: [] };
+const NOT_KNOWN: Refusal = {
+  code: 'KVD_UNAVAILABLE',
+  message: 'this replica has heard of no leader yet, who could say whether this needs a token',
+};
+
+export class Authorizer {
+  readonly #ports: AuthorizerPorts;
+  /** The leader's last response for each token. Used only on a witness, and on a replica that knows nothing yet. */
+  readonly #cache = new Map<TokenId, CachedReport>();
+  /**
+   * Whether the leader reported authentication as enabled, or null before its first response. Used only on those
+   * replicas.
+   */
+  #isAuthEnabled: boolean | null = null;
+
+  /**
+   * True if the local state cannot tell whether authentication is enabled. A witness has no state. A replica that
+   * started empty may belong to a cluster with authentication, until it has applied everything that a response from the
+   * leader depends on.
+   */
+  #lacksAuthState: boolean;
+  /**
+   * The leader's last response for clients without a token, cached separately because there may be any number of them.
+   */
+  #anonymous: CachedReport | null = null;
+  /** The in-flight queries about tokens known here to be valid, and about all others. */
+  readonly #validTokenQueries = new CapacityLimiter(QUERIES_MAX);
+  #otherQueries = 0;
+
+  constructor(ports: AuthorizerPorts) {
+    this.#ports = ports;
+    this.#lacksAuthState = ports.isWitness || (ports.isNew && ports.hasTls);
+  }
+
+  /** Whether a witness knows that authentication is enabled. */
+  get isOn(): boolean {
+    return this.#isAuthEnabled === true;
+  }
+
+  /** Makes a witness find out whether authentication is enabled while there still is a leader. */
+  learn(): void {
+    if (this.#ports.isWitness) void this.refusalOf(ADMIN, NO_TOKEN);
+  }
+
+  /**
+   * Returns why the token lacks these permissions. Null, returned directly or through the promise, means that it is
+   * authorized.
+   */
+  refusalOf(needs: readonly RequiredPermission[], token: TokenId): Promise<Refusal | null> | null {
+    if (needs.length === 0) return null;
+    const { refusalOf: authorizeLocally } = this.#ports;
+    // A stuck cluster has no leader to consult. The local state then applies, as it would after a restart.
+    if (this.#lacksAuthState && this.#ports.isStuck?.() !== true)
+      return this.#checkWithLeader(needs, token, () => this.#authorizeFromCache(needs, token));
+    const here = authorizeLocally(needs, token);
+    return here === null && !needsAdmin(needs) ? null : this.#checkWithLeader(needs, token, () => here);
+  }
+
+  async #checkWithLeader(
+    needs: readonly RequiredPermission[],
+    token: TokenId,
+    otherwise: () => Refusal | null,
+  ): Promise<Refusal | null> {
+    const now = otherwise();
+    // Both this replica and, recently, the leader have rejected clients without a token, so do not query it again yet.
+    if (now !== null && token === NO_TOKEN && isFresh(this.#anonymous) && this.#anonymous.report.enabled)
+      return now;
+    if (isFresh(this.#cache.get(token))) return now;
+    // Without a leader, decide locally, unless nothing is known yet: a cluster that has just started will have its
+    // first leader in a moment.
+    if (!this.#ports.hasLeader() && now !== NOT_KNOWN) return now;
+    const isKnown = this.#isKnown(token);
+    const mayAsk = isKnown ? this.#validTokenQueries.hasRoom(token) : this.#otherQueries < QUERIES_MAX;
+    if (!mayAsk) return now ?? TOO_MANY;
+    const onAnswer = isKnown ? this.#validTokenQueries.take(token) : this.#countOther();
+    // Operators turn off chaos while leaders are failing, and should not have to wait long.
+    const timeoutMs =
+      now === null ? CONFIRMATION_MS : now === NOT_KNOWN ? FIRST_LEADER_MS : LEADER_TIMEOUT_MS;
+    const response = await within(timeoutMs, this.#ports.ask(token, timeoutMs)).finally(onAnswer);
+    // Authentication cannot be enabled while some member does not support tokens.
+    if (response?.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return null;
+    if (response?.type !== 'auth') return otherwise();
+    this.#cacheReport(token, response.report);
+    return authorize(needs, response.report);
+  }
+
+  /** Whether the token is valid, as far as this replica knows. */
+  #isKnown(token: TokenId): boolean {
+    if (token === NO_TOKEN) return false;
+    if (this.#lacksAuthState) return (this.#cache.get(token)?.report.name ?? '') !== '';
+    return this.#ports.refusalOf(ANY_TOKEN, token) === null;
+  }
+
+  #countOther(): () => void {
+    this.#otherQueries += 1;
+    return () => (this.#otherQueries -= 1);
+  }
+
+  #cacheReport(token: TokenId, report: AuthReport): void {
+    if (token === NO_TOKEN) this.#anonymous = { report, atMs: performance.now() };
+    if (!this.#ports.isWitness) {
+      this.#lacksAuthState = false;
+      return;
+    }
+    // Results cached while authentication was disabled must not grant access once it is enabled.
+    if (report.enabled !== this.#isAuthEnabled) this.#cache.clear();
+    if (this.#cache.size >= CACHE_MAX) this.#evict();
+    this.#cache.set(token, { report, atMs: performance.now() });
+    this.#isAuthEnabled = report.enabled;
+  }
+
+  /** Evicts the invalid tokens from the cache, or all tokens if there are no invalid ones. */
+  #evict(): void {
+    for (const [token, { report }] of this.#cache) if (report.name === '') this.#cache.delete(token);
+    if (this.#cache.size >= CACHE_MAX) this.#cache.clear();
+  }
+
+  /** Authorizes from the leader's last response. With TLS, nothing is allowed before the first response. */
+  #authorizeFromCache(needs: readonly RequiredPermission[], token: TokenId): Refusal | null {
+    const cached = this.#cache.get(token);
+    if (cached !== undefined) return authorize(needs, cached.report);
+    if (this.#isAuthEnabled === null) return this.#ports.hasTls || needsAdmin(needs) ? NOT_KNOWN : null;
+    return this.#isAuthEnabled ? authorize(needs, ANONYMOUS_REPORT) : null;
+  }
+}
+
+function isFresh(cached: CachedReport | null | undefined): cached is CachedReport {
+  return cached !== null && cached !== undefined && performance.now() - cached.atMs < CACHE_TTL_MS;
+}
+
+function needsAdmin(needs: readonly RequiredPermission[]): boolean {
+  return needs.some(({ type }) => type === 'admin' || type === 'backup');
+}
+
+function authorize(
+  needs: readonly RequiredPermission[],
+  { enabled, name, admin, tokens, roles: all = [] }: AuthReport,
+): Refusal | null {
+  if (!enabled) return null;
+  const own = tokens.find((token) => token.name === name);
+  const { roles = [], ranges = [] } = own?.more ?? {};
+  const rights = { admin, grants: own?.rights.grants ?? [] };
+  const ofRoles = all.flatMap((role) => (roles.includes(role.name) ? role.ranges : []));
+  const principal =
+    name === '' && !admin ? null : principalOf({ name, rights, roles, ranges: [...ranges, ...ofRoles] });
+  return refusalOf(needs, principal, NO_OWNERS);
+}

@@ -1,0 +1,129 @@
+/**
+ * Records in the data directory what the next start must know: the cluster that it belongs to, corruption, and the
+ * removal of this replica. All but the first also stop this daemon.
+ */
+import type { ReplicaStatus, Trace } from '@kvd/replica';
+import { DirectoryError, isUnreadable, KvState, type OpenedDirectory, StoreError } from '@kvd/store';
+import { EXIT, type ExitCode } from '../exit-codes.js';
+import type { Cluster } from '../network/joining.js';
+
+export interface DirectoryMarkersPorts {
+  readonly dataDirectory: string;
+  status(): ReplicaStatus;
+  /** Once this is true, errors are caused by the shutdown, not by the disk. */
+  isStopping(): boolean;
+  readonly trace: Trace;
+  /** Stops the daemon. */
+  giveUp(reason: string, exitCode: ExitCode): void;
+}
+
+export class DirectoryMarkers {
+  readonly #directory: OpenedDirectory;
+  readonly #ports: DirectoryMarkersPorts;
+
+  constructor(directory: OpenedDirectory, ports: DirectoryMarkersPorts) {
+    this.#directory = directory;
+    this.#ports = ports;
+  }
+
+  setCluster(clusterId: string): void {
+    try {
+      this.#directory.setClusterId(clusterId);
+    } catch (error) {
+      const foreign = error instanceof DirectoryError && error.kind === 'foreign';
+      this.#ports.giveUp(String(error), foreign ? EXIT.directory : EXIT.storage);
+    }
+  }
+
+  condemnLog(reason: string): void {
+    this.#writeMarker(() => this.#directory.condemnLog(reason));
+  }
+
+  /** Records the removal, so that the next start exits immediately without disturbing the cluster. */
+  onRemoved(slot: number): void {
+    const { replicaId } = this.#directory.identity;
+    const message = `replica ${replicaId} was removed from the cluster (configuration of slot ${slot})`;
+    this.#writeMarker(() => this.#directory.noteRemoved(message));
+    this.#ports.giveUp(message, EXIT.removed);
+  }
+
+  /**
+   * Handles a replica that founded its own cluster although it is a member of the given one. Returns true if the next
+   * start rejoins that cluster. Data that clients have written here is never quarantined automatically.
+   */
+  giveWay({ clusterId, members }: Cluster): boolean {
+    const { id, address, revision, needsToken, clusterId: own } = this.#ports.status();
+    const others = members.filter((member) => member.id !== id).map((member) => member.address);
+    const what = `replica ${id} founded cluster ${own} on an empty directory, but it is a member of cluster ${clusterId}`;
+    if (revision === 0 && !needsToken) {
+      this.#writeMarker(() => this.#directory.leaveCluster(what));
+      this.#ports.giveUp(`${what}: it joins that again`, EXIT.removed);
+      return true;
+    }
+    const path = this.#ports.dataDirectory;
+    const message = `${what}. What was written here since is in ${path}, and the others do not have it. To be their member again, move ${path} away and start with --join ${others.join()}. To go on with what is here, delete ${path}/removed and start at another address than ${address}`;
+    this.#writeMarker(() => this.#directory.noteRemoved(message));
+    this.#ports.giveUp(message, EXIT.removed);
+    return false;
+  }
+
+  onStateDamage({ message }: StoreError): void {
+    const { id, members, cutThrough } = this.#ports.status();
+    const others = members.some((member) => member.id !== id && member.role !== 'witness');
+    const rebuilds = others || cutThrough === 0;
+    if (rebuilds) this.#writeMarker(() => this.#directory.condemnState(message));
+    const next = rebuilds ? 'the next start rebuilds it' : 'no other replica has it';
+    this.#ports.giveUp(`the state is damaged (${message}); ${next}`, EXIT.storage);
+  }
+
+  /**
+   * Scrubs the whole state in the background, because LevelDB alone does not detect every flipped bit. `hurry` is
+   * called if a part cannot be read, so that the table checksums are verified soon.
+   */
+  scrub(hurry: () => void): void {
+    const { isNew, state } = this.#directory;
+    if (isNew || !(state instanceof KvState)) return;
+    state.scrub((error) => {
+      if (this.#ports.isStopping()) return;
+      if (error === null) {
+        this.#ports.trace.event('info', 'state-scrubbed', {});
+        return;
+      }
+      // All other errors are caused by a reload of the state or by the shutdown, not by the disk.
+      if (error instanceof StoreError && error.kind === 'damaged') this.onStateDamage(error);
+      else if (isUnreadable(error)) hurry();
+    }, scrubThrottle(state));
+  }
+
+  /**
+   * Releases the reserve first, so that this works on a full disk. If it still fails, the next start detects the
+   * condition again.
+   */
+  #writeMarker(write: () => void): void {
+    try {
+      this.#directory.setReserve(false);
+      write();
+    } catch (error) {
+      this.#ports.trace.event('warn', 'not-noted', { reason: String(error) });
+    }
+  }
+}
+
+/** The scrub is throttled for this long after a slot is applied. */
+const BUSY_MS = 1_000;
+const PAUSE_MS_MAX = 200;
+
+/** Throttles the scrub while clients are writing, so that it runs a quarter of the time. */
+export function scrubThrottle(state: Pick<KvState, 'appliedThrough'>): (goOn: () => void) => void {
+  let [slot, beganMs, busyUntilMs] = [state.appliedThrough, performance.now(), 0];
+  return (goOn) => {
+    const nowMs = performance.now();
+    if (state.appliedThrough !== slot) [slot, busyUntilMs] = [state.appliedThrough, nowMs + BUSY_MS];
+    const begin = (): void => {
+      beganMs = performance.now();
+      goOn();
+    };
+    if (nowMs >= busyUntilMs) begin();
+    else setTimeout(begin, Math.min(PAUSE_MS_MAX, 3 * (nowMs - beganMs)));
+  };
+}

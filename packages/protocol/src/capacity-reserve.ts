@@ -1,0 +1,34 @@
+/**
+ * Fair sharing of limited resources (sessions, leases, watches, requests): reserves capacity for other clients when one
+ * client exhausts a limit.
+ *
+ * Rule: up to the limit, any client may take more. Above it there is a reserve of one tenth, available to clients that
+ *   hold less than the free part of the reserve.
+ * Why it works: a client that has exhausted the limit holds more than that, and so does a client that takes half of the
+ *   remainder. The others always find capacity. (Dynamic thresholds: Choudhury and Hahne, 1998)
+ */
+
+/** The limit together with its reserve. */
+export function withReserve(max: number): number {
+  return Math.floor(max * 1.1);
+}
+
+/** Whether a client that holds `own` out of a total of `all` may take one more. */
+export function hasCapacityFor(own: number, all: number, max: number): boolean {
+  return all < max || own < withReserve(max) - all;
+}
+
+/** Counts what each owner holds. */
+export class UsageByOwner {
+  private readonly byOwner = new Map<string, number>();
+
+  of(owner: string): number {
+    return this.byOwner.get(owner) ?? 0;
+  }
+
+  add(owner: string, count: number): void {
+    const now = this.of(owner) + count;
+    if (now === 0) this.byOwner.delete(owner);
+    else this.byOwner.set(owner, now);
+  }
+}

@@ -1,0 +1,23 @@
+/**
+ * The system keyspace: the keys under `kvd/`, which hold jobs, locks, elections, journals and permits. They change
+ * constantly, so their history is retained for a shorter time than that of other keys, and has its own compact
+ * revision.
+ */
+const FROM = 'kvd/';
+const TO = 'kvd0';
+
+/** The ranges of all other keys, as key strings. */
+export const NON_SYSTEM_RANGES = [
+  { from: '', to: FROM },
+  { from: TO, to: '' },
+] as const;
+
+/** `key` is a key string (one character per byte), as are all strings in this file. */
+export function isSystemKey(key: string): boolean {
+  return key.startsWith(FROM);
+}
+
+/** Whether the range from <= k < to can contain a system key. An empty `to` means no upper bound. */
+export function overlapsSystemKeys({ from, to }: { readonly from: string; readonly to: string }): boolean {
+  return from < TO && (to === '' || to > FROM);
+}

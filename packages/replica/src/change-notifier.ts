@@ -1,0 +1,100 @@
+/**
+ * Detects changes in the core (of the leader or the members, or a rollback), and notifies the replica's components and
+ * its owner.
+ */
+import { levelOf, type ReplicaId } from '@kvd/paxos';
+import type { ReplicaComponents } from './components.js';
+import { compareLeaders } from './wire/batch.js';
+
+export class ChangeNotifier {
+  private wasLeading = false;
+  private knownLeader: ReplicaId = 0;
+  /** The last known leader, even if it no longer leads. Requests may be in flight to it. */
+  private lastLeader: ReplicaId = 0;
+  private rollbackReported = false;
+  private knownConfiguration: unknown = null;
+  private tookWrites = true;
+
+  constructor(private readonly replica: ReplicaComponents) {}
+
+  /** Called after inputs. */
+  look(): void {
+    this.checkForHigherBallot();
+    this.checkLeader();
+    this.checkForRollback();
+    this.checkLog();
+  }
+
+  /** Called when a configuration may have been chosen. */
+  lookAtConfiguration(): void {
+    const { node, ports, tracer } = this.replica;
+    const latest = node.history.latest?.configuration;
+    if (!latest || latest === this.knownConfiguration) return;
+    this.knownConfiguration = latest;
+    ports.transport.setCluster(latest.clusterId, levelOf(latest));
+    this.updatePeers();
+    ports.listeners?.onCluster?.(latest.clusterId);
+    tracer.event('info', 'configuration', { members: latest.members });
+    this.changed();
+  }
+
+  /** Connects to the members, and to every replica that has connected to us. */
+  updatePeers(): void {
+    this.replica.ports.transport.setPeers(
+      this.replica.neighbours.wanted(this.replica.node.history.latest?.configuration),
+    );
+  }
+
+  /** Called when the leader, the members or the readiness have changed. */
+  changed(): void {
+    this.replica.ports.listeners?.onChange?.();
+  }
+
+  /**
+   * If the state machine has applied a batch of a higher ballot than ours, our batches would have no effect. This
+   * leader then campaigns for a new ballot.
+   */
+  private checkForHigherBallot(): void {
+    const { leadingBallot } = this.replica.node;
+    if (leadingBallot === null || compareLeaders(leadingBallot, this.replica.ports.state.leader) >= 0) return;
+    this.replica.steps.because('a later leader had chosen something: it needs a higher ballot');
+    this.replica.node.step({ type: 'campaign' });
+  }
+
+  private checkLeader(): void {
+    const { node, membership, requests, tracer, steps } = this.replica;
+    const { isLeading, leader } = node;
+    if (!isLeading && this.wasLeading) {
+      membership.retire();
+      requests.onLeadershipEnded();
+    }
+    const isSame = isLeading === this.wasLeading && leader === this.knownLeader;
+    this.wasLeading = isLeading;
+    this.knownLeader = leader;
+    if (isSame) return;
+    const { ballot } = node.status();
+    tracer.event('info', 'leader', { leader, leading: isLeading, ballot });
+    steps.onLeader(leader, isLeading, ballot);
+    if (leader !== 0) {
+      if (leader !== this.lastLeader) requests.onForwardsLost(this.lastLeader, 'the leader changed');
+      this.lastLeader = leader;
+      requests.onLeader();
+    }
+    this.changed();
+  }
+
+  /** The first successful write after a failure makes the replica ready again. */
+  private checkLog(): void {
+    const { takesWrites } = this.replica.driver;
+    if (takesWrites === this.tookWrites) return;
+    this.tookWrites = takesWrites;
+    this.changed();
+  }
+
+  private checkForRollback(): void {
+    if (!this.replica.node.rolledBack || this.rollbackReported) return;
+    this.rollbackReported = true;
+    this.replica.tracer.event('error', 'rolled-back', { marker: this.replica.driver.marker });
+    this.replica.ports.listeners?.onFailure?.({ kind: 'rolled-back' });
+  }
+}

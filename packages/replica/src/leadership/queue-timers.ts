@@ -1,0 +1,108 @@
+/**
+ * Queue timers, run by the leader: proposes `tend-queues` for delayed jobs and schedules that are due, and for work
+ * left over from an earlier revision. The state machine finds the work, and checks it again when it applies the command
+ * (JOBS.md).
+ *
+ * Rule: each queue gets a command of its own.
+ * Why: each command has its own budget of moves, and one that fails affects no other queue.
+ */
+import {
+  encodeCommand,
+  errorIn,
+  JOBS_LEVEL,
+  type NextTime,
+  type Response,
+  type ScheduleTime,
+} from '@kvd/protocol';
+import type { Tracer } from '../replica-context.js';
+import type { DueSchedule, ClockReading, StateMachine } from '../ports.js';
+
+/** After the state machine has rejected a command, the schedules of its queue are not proposed for this long. */
+const REFUSED_BACKOFF_MS = 10_000;
+/** Users choose the names of time zones, so the set of unknown ones needs a bound. */
+const UNKNOWN_ZONES_MAX = 1_024;
+const ZONE_LENGTH_MAX = 128;
+
+interface QueueWork {
+  readonly queues: string[];
+  readonly times: ScheduleTime[];
+}
+
+export class LeaderQueueTimers {
+  private commandsInFlight = 0;
+  /** By queue, the cluster time until which its schedules are held back. */
+  private readonly heldBackUntilMs = new Map<string, number>();
+  private readonly unknownZones = new Set<string>();
+
+  constructor(
+    private readonly state: Pick<StateMachine, 'queuesToTend'>,
+    /** Evaluates cron expressions and time zones. */
+    private readonly nextTime: NextTime,
+    private readonly propose: (command: Uint8Array, done: (response: Response) => void) => void,
+    private readonly tracer: Pick<Tracer, 'event'>,
+  ) {}
+
+  /** Called on every tick of a leader. */
+  tick(moment: ClockReading, level: number): void {
+    if (this.commandsInFlight > 0 || level < JOBS_LEVEL) return;
+    for (const [queue, untilMs] of this.heldBackUntilMs)
+      if (untilMs <= moment.clusterMs) this.heldBackUntilMs.delete(queue);
+    const { queues, schedules } = this.state.queuesToTend(moment, this.isWanted);
+    const work = new Map<string, QueueWork>(queues.map((queue) => [queue, { queues: [queue], times: [] }]));
+    for (const schedule of schedules) {
+      const { queue, id, atMs } = schedule;
+      const nextMs = this.nextMsOf(schedule, moment);
+      if (nextMs === null) continue;
+      if (!work.has(queue)) work.set(queue, { queues: [], times: [] });
+      work.get(queue)?.times.push({ queue, id, atMs, nextMs });
+    }
+    this.commandsInFlight = work.size;
+    for (const [queue, each] of work)
+      this.propose(encodeCommand({ type: 'tend-queues', ...each }), (response) => {
+        this.commandsInFlight -= 1;
+        if (response.type === 'result' && errorIn(response) !== null) this.holdBack(queue, moment);
+      });
+  }
+
+  private readonly isWanted = ({ queue, timetable }: DueSchedule): boolean =>
+    !this.heldBackUntilMs.has(queue) &&
+    !('cron' in timetable && this.unknownZones.has(timetable.timeZone ?? ''));
+
+  private holdBack(queue: string, { clusterMs }: ClockReading): void {
+    this.heldBackUntilMs.set(queue, clusterMs + REFUSED_BACKOFF_MS);
+  }
+
+  /**
+   * Returns 0 if there is no further occurrence. Returns null if this replica cannot compute it, so that the schedule
+   * stays due for a leader that can.
+   */
+  private nextMsOf(schedule: DueSchedule, moment: ClockReading): number | null {
+    const { timetable, atMs } = schedule;
+    if ('everyMs' in timetable) return nextOccurrence(timetable.everyMs, atMs, moment.wallMs);
+    const next = this.nextTime(timetable, moment.wallMs);
+    switch (next.kind) {
+      case 'at':
+        return next.atMs;
+      case 'never':
+        return 0;
+      case 'unknown-time-zone':
+        return this.onUnknownZone(schedule, timetable.timeZone ?? '', moment);
+    }
+  }
+
+  private onUnknownZone({ queue, id }: DueSchedule, timeZone: string, moment: ClockReading): 0 | null {
+    // No release of the time zone database will have such a name.
+    if (timeZone === '' || timeZone.length > ZONE_LENGTH_MAX) return 0;
+    if (this.unknownZones.has(timeZone)) return null;
+    if (this.unknownZones.size < UNKNOWN_ZONES_MAX) this.unknownZones.add(timeZone);
+    else if (this.heldBackUntilMs.has(queue)) return null;
+    else this.holdBack(queue, moment);
+    this.tracer.event('warn', 'schedule-time-zone-unknown', { queue, schedule: id, timeZone });
+    return null;
+  }
+}
+
+/** Missed occurrences are skipped. */
+function nextOccurrence(everyMs: number, atMs: number, wallMs: number): number {
+  return atMs === 0 ? wallMs + everyMs : atMs + everyMs * (Math.floor((wallMs - atMs) / everyMs) + 1);
+}

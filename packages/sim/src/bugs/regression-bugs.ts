@@ -1,0 +1,139 @@
+/**
+ * Regression bugs: real bugs that the simulator found in kvd, reintroduced as planted bugs. Each title names the seed
+ * that found the bug. The simulator now generates different plans from those seeds, so the bugs are preserved rather
+ * than the seeds.
+ */
+import { type Bug, wrap } from './bug.js';
+
+export const REGRESSION_BUGS: readonly Bug[] = [
+  {
+    name: 'reused-forward-ids',
+    title: 'what is passed on to the leader is numbered from 1 in every life (seed 1133)',
+    replicas: 3,
+    scenario: 'quick-restarts',
+    seed: 39,
+    replica: ({ requests: { forwards } }) => {
+      forwards.nextId = 1;
+    },
+  },
+  {
+    name: 'stop-says-not-done',
+    title: "a replica that stops says 'nothing was done' of what it passed on (seed 100683)",
+    replicas: 3,
+    scenario: 'rolling-restart',
+    seed: 42,
+    replica: ({ requests }) =>
+      wrap(requests, 'failAll', (failAll) => (code, message) => {
+        for (const pending of requests.requests) pending.forwardId = 0;
+        failAll(code, message);
+      }),
+  },
+  {
+    name: 'believed-again',
+    title: 'a state with a damaged record is read anew and believed, again and again (seed 10218)',
+    replicas: 3,
+    scenario: 'damaged-record',
+    seed: 4,
+    replica: ({ keeper: { trust } }) =>
+      wrap(trust, 'onFailure', (onFailure) => (reason) => onFailure(reason, false)),
+  },
+  {
+    name: 'silent-catch-up',
+    title: 'a peer is told nothing about a slot whose record is damaged (seed 20462)',
+    replicas: 5,
+    scenario: 'damaged-source',
+    seed: 13,
+    replica: ({ catchUp }) => {
+      catchUp.onUnreadable = () => undefined;
+    },
+  },
+  {
+    name: 'silent-trouble',
+    title: 'a replica without a state to give says nothing when asked for it (seed 20028)',
+    replicas: 3,
+    scenario: 'read-error-and-laggard',
+    seed: 61,
+    replica: ({ keeper }) =>
+      wrap(keeper, 'onPeerMessage', (onPeerMessage) => (from, message) => {
+        if (message.type !== 'snapshot-fetch' || keeper.trust.isTrusted) onPeerMessage(from, message);
+      }),
+  },
+  {
+    name: 'damaged-snapshot',
+    title: 'a replica that cannot read its state for a snapshot goes on as if it were well (seed 44)',
+    replicas: 5,
+    scenario: 'damaged-source',
+    seed: 116,
+    replica: ({ keeper }) => {
+      keeper.onSnapshotUnreadable = () => undefined;
+    },
+  },
+  {
+    name: 'never-its-own-disk',
+    title: 'a state in trouble waits for a snapshot though nobody has one (disk-full, seed 9)',
+    replicas: 3,
+    scenario: 'disk-full',
+    seed: 217,
+    replica: ({ keeper: { trust } }) =>
+      wrap(trust, 'onNoSnapshot', (onNoSnapshot) => (whileInstalling) => {
+        if (whileInstalling) onNoSnapshot(true);
+      }),
+  },
+  {
+    name: 'shut-store',
+    title: 'a snapshot that the disk refused once is refused for ever (seed 107669)',
+    replicas: 3,
+    scenario: 'snapshot-write-errors',
+    replica: ({ keeper }) => {
+      keeper.onInstallFailure = () => keeper.applier.resume();
+    },
+  },
+  {
+    name: 'older-snapshot',
+    title: 'a state in trouble takes a snapshot that its log does not reach back to (seed 514023)',
+    replicas: 3,
+    scenario: 'read-error-and-laggard',
+    seed: 34,
+    replica: ({ keeper }) => {
+      keeper.objectionTo = () => '';
+    },
+  },
+  {
+    name: 'held-places',
+    title: 'snapshots that their receivers gave up keep the places of the sender (seed 574995)',
+    replicas: 4,
+    scenario: 'snapshots-given-up',
+    seed: 11,
+    replica: ({ keeper: { sender } }) => {
+      sender.onGivenUp = () => undefined;
+    },
+  },
+  {
+    name: 'kept-clock',
+    title:
+      'a replica that leads again goes on from its own old time, which nobody knew of (leaders-take-turns, seed 1)',
+    scenario: 'leaders-take-turns',
+    seed: 7,
+    replica: ({ clock }) =>
+      wrap(clock, 'lead', (lead) => (ballot, stateMs) => lead(ballot, clock.read(stateMs))),
+  },
+  {
+    name: 'forward-taken-twice',
+    title: 'a request that was passed on is taken twice when the network repeats it (seed 1512580446)',
+    replicas: 3,
+    scenario: 'bad-network',
+    seed: 17,
+    replica: ({ inbox: { forwardsTaken } }) => {
+      forwardsTaken.take = () => true;
+    },
+  },
+  {
+    name: 'witness-refers-nobody',
+    title: 'a removed replica that knows only a witness never hears that it was removed (seed 910000113)',
+    replicas: 3,
+    scenario: 'witness-names-members',
+    replica: ({ membership }) => {
+      membership.onChosen = () => false;
+    },
+  },
+];

@@ -1,0 +1,79 @@
+/**
+ * The membership convergence check. It derives the members from the chosen configurations, and reports whether all
+ * automatic changes have finished: lost disks are replaced, learners are promoted, removed replicas have stopped, and
+ * the last membership change is complete.
+ */
+import type { Configuration } from '@kvd/paxos';
+import type { Host } from '../machine/host.js';
+import { quorumsOf } from './configurations.js';
+import type { Cluster } from '../run/cluster.js';
+
+/** The parts of the simulated world that the convergence check uses. */
+interface ConvergenceWorld extends Cluster {
+  readonly operator: { readonly isIdle: boolean };
+}
+
+export class ConvergenceCheck {
+  constructor(private readonly world: ConvergenceWorld) {}
+
+  /** The machines of the members in the latest configuration. */
+  get members(): Host[] {
+    const { votes, hosts } = this.world;
+    return hosts.filter(({ id }) => votes.chain.members.some(({ replicaId }) => replicaId === id));
+  }
+
+  /** The members that have a state machine, that is, all but the witnesses. */
+  get keepers(): Host[] {
+    return this.members.filter(({ isWitness }) => !isWitness);
+  }
+
+  /** Describes the first automatic change that is still outstanding, or is empty if the membership has converged. */
+  get unsettled(): string {
+    const { votes, hosts, operator } = this.world;
+    const { latest } = votes.chain;
+    if (latest === null) return 'nothing is founded';
+    const { slot, configuration } = latest;
+    for (const { replicaId, incarnation, promoteTo, replaces } of configuration.members) {
+      const who = `replica ${replicaId}`;
+      const host = hosts[replicaId - 1];
+      if (host?.isUp !== true) return `${who} is not up`;
+      if (host.identity?.incarnation !== incarnation)
+        return `${who} lost its disk and was not admitted again`;
+      if (promoteTo === undefined) continue;
+      const members = configuration.members.filter((other) => other.replicaId !== replaces);
+      const promoted = members.map((other) =>
+        other.replicaId === replicaId ? { ...other, role: promoteTo } : other,
+      );
+      if (isPossible({ ...configuration, members: promoted })) return `${who} was not made a ${promoteTo}`;
+    }
+    for (const host of hosts) {
+      const isNamed = configuration.members.some(({ replicaId }) => replicaId === host.id);
+      // A replica that was added and removed again while it was receiving a snapshot never learns that it was a member.
+      const wasMember = host.identity !== null && votes.directories.of(host.identity).sawItself;
+      if (!isNamed && host.isUp && wasMember && this.isConnectedToMember(host))
+        return `replica ${host.id} was removed and has not stopped`;
+    }
+    if (!votes.members.isKnown(latest)) return `the change of slot ${slot} is not done`;
+    return operator.isIdle ? '' : 'the operator waits for an answer';
+  }
+
+  /**
+   * True if some member is connected to this machine. If all the members known to it have left, it cannot be notified
+   * of its removal.
+   */
+  private isConnectedToMember({ identity }: Host): boolean {
+    return this.members.some(
+      ({ replica }) => identity !== null && replica?.neighbours.with(identity) !== undefined,
+    );
+  }
+}
+
+/**
+ * False when the promotion would leave the configuration without a valid quorum: the learner then stays a
+ * learner.
+ */
+function isPossible(configuration: Configuration): boolean {
+  const { accept, prepare, voters } = quorumsOf(configuration);
+  const witnesses = configuration.members.filter(({ role }) => role === 'witness').length;
+  return accept <= voters && witnesses < accept && witnesses < prepare;
+}

@@ -1,0 +1,214 @@
+/**
+ * The invariant checker for monotonic reads. Until a replica reloads its state, it never reports anything older than it
+ * has reported before. This holds for every read, including stale reads, and for the start revision of a watch. A
+ * revision that it reported as compacted stays compacted.
+ *
+ * The checker observes requests and responses at the replicas' entry points, because a client may be so close that its
+ * next request immediately follows the response. It does not distinguish clients, since a client may use several
+ * connections.
+ */
+import type { Identity } from '@kvd/paxos';
+import {
+  type CommandResult,
+  overlapsSystemKeys,
+  type Request,
+  type Response,
+  type WatchMessage,
+  type WatchRequest,
+} from '@kvd/protocol';
+import { requestedRange } from '../reference/plain-txn.js';
+import { requestedRevision } from './responses.js';
+import { WatchStartChecker } from './watch-starts.js';
+import type { StateProgress } from './states.js';
+import { safety } from './violation.js';
+
+/** The checker's view of the log and the replicas. */
+export interface StatesView {
+  reachedWith(command: Uint8Array, result: CommandResult): StateProgress | null;
+  loadsOf(identity: Identity): number;
+}
+
+/** The checker's view of the run: the time, the releases and the network. */
+export interface MonotonicReadContext {
+  nowMs(): number;
+  /** The rate of the fastest replica's clock, where 1 is accurate. */
+  readonly fastest: number;
+  readonly tickMs: number;
+  /** True if a replica, or the cluster as a whole, still behaves as a release that cannot provide these guarantees. */
+  isOld(): boolean;
+  /** False if messages between replicas may be reordered, which no real connection allows. */
+  readonly isInOrder: boolean;
+}
+
+const NOTHING: StateProgress = { revision: 0, compactRevision: 0 };
+
+export class MonotonicReadChecker {
+  /**
+   * The newest revisions that each replica has reported since it last loaded its state, tracked separately for requests
+   * that include system keys and for all others.
+   */
+  private readonly byLoad = new Map<string, StateProgress>();
+  private readonly starts = new WatchStartChecker();
+
+  constructor(
+    private readonly states: StatesView,
+    private readonly surroundings: MonotonicReadContext,
+  ) {}
+
+  /** Called when a request reaches the replica. Returns a function that checks the response as it is sent. */
+  asks(replica: Identity, request: Request): (response: Response) => void {
+    // Track commands even while the cluster runs an old release: the same command may be retried after the upgrade.
+    const onResult =
+      request.type === 'mutate' ? this.starts.onCommand(replica.replicaId, request.command) : null;
+    if (this.surroundings.isOld()) return () => undefined;
+    const load = this.loadOf(replica);
+    const readsSystemKeys = includesSystemKeys(request);
+    const before = this.reportedIn(load, readsSystemKeys);
+    const requestedMs = this.surroundings.nowMs();
+    return (response) => {
+      if (this.loadOf(replica) === load) checkResponse(replica, request, response, before);
+      // With reordering, a request that arrived later may have been forwarded earlier.
+      if (response.type === 'result' && this.surroundings.isInOrder) onResult?.(response.result);
+      const reported = this.reachedBy(request, response);
+      this.starts.told(reported.revision);
+      // At its deadline, a request is answered with the known result, even if this replica has not applied it yet.
+      if (this.loadOf(replica) === load && !this.isDue(request, requestedMs))
+        this.note(load, reported, readsSystemKeys);
+    };
+  }
+
+  /**
+   * Called when a watch is requested at the replica. Returns a function that checks each message sent to the watcher.
+   */
+  watches(replica: Identity, request: WatchRequest): (message: WatchMessage) => void {
+    if (this.surroundings.isOld()) return () => undefined;
+    const { fromRevision } = request;
+    const load = this.loadOf(replica);
+    const readsSystemKeys = includesSystemKeys(request);
+    const before = this.reportedIn(load, readsSystemKeys);
+    const onBegin = fromRevision === 0 ? this.starts.onWatch(replica.replicaId) : null;
+    return (message) => {
+      if (message.type === 'created') {
+        if (this.loadOf(replica) === load) checkWatchStart(replica, fromRevision, message.revision, before);
+        onBegin?.(message.revision);
+      }
+      const now = this.loadOf(replica);
+      const reported = reachedByWatch(message, now === load ? fromRevision : Number.POSITIVE_INFINITY);
+      this.starts.told(reported.revision);
+      this.note(now, reported, readsSystemKeys);
+    };
+  }
+
+  private loadOf(replica: Identity): string {
+    return `${replica.incarnation} ${this.states.loadsOf(replica)}`;
+  }
+
+  private reportedIn(load: string, readsSystemKeys: boolean): StateProgress {
+    return this.byLoad.get(`${load} ${readsSystemKeys}`) ?? NOTHING;
+  }
+
+  private note(load: string, { revision, compactRevision }: StateProgress, readsSystemKeys: boolean): void {
+    for (const each of [true, false]) {
+      const before = this.reportedIn(load, each);
+      // System keys may be compacted further than other keys, but never less far.
+      const isKnown = each || !readsSystemKeys;
+      this.byLoad.set(`${load} ${each}`, {
+        revision: Math.max(before.revision, revision),
+        compactRevision: Math.max(before.compactRevision, isKnown ? compactRevision : 0),
+      });
+    }
+  }
+
+  private isDue({ timeoutMs }: Request, requestedMs: number): boolean {
+    const { fastest, tickMs } = this.surroundings;
+    return (this.surroundings.nowMs() - requestedMs) * fastest + 2 * tickMs >= timeoutMs;
+  }
+
+  private reachedBy(request: Request, response: Response): StateProgress {
+    if (response.type === 'result')
+      return request.type === 'mutate'
+        ? (this.states.reachedWith(request.command, response.result) ?? NOTHING)
+        : NOTHING;
+    if (response.type === 'error') return reachedByRefusal(request, response);
+    return {
+      revision: 'revision' in response ? response.revision : 0,
+      compactRevision: 'compactRevision' in response ? response.compactRevision : 0,
+    };
+  }
+}
+
+/** True if the range of a read or a watch includes system keys, possibly among others. */
+function includesSystemKeys(request: Request | WatchRequest): boolean {
+  const range = requestedRange(request);
+  return range !== null && overlapsSystemKeys(range);
+}
+
+/**
+ * Extracts the state's progress from an error message. The message contains the requested revision, and either the
+ * current revision or the oldest readable one.
+ */
+function reachedByRefusal(
+  request: Request,
+  { code, message }: Extract<Response, { type: 'error' }>,
+): StateProgress {
+  if (code !== 'KVD_COMPACTED' && code !== 'KVD_FUTURE_REVISION') return NOTHING;
+  const asked = requestedRevision(request);
+  const [named = 0] = (message.match(/\d+/g) ?? []).map(Number).filter((number) => number !== asked);
+  if (code === 'KVD_FUTURE_REVISION') return { revision: named, compactRevision: 0 };
+  // The events of the compact revision are gone, but the keys' values as of that revision remain readable.
+  const compactRevision = request.type === 'history' ? Math.max(0, named - 1) : named;
+  return { revision: compactRevision, compactRevision };
+}
+
+/**
+ * A revision below `position` may merely echo the watch's own position, from its request or from a state that has since
+ * been replaced.
+ */
+function reachedByWatch(message: WatchMessage, position: number): StateProgress {
+  if (message.type === 'ended')
+    return {
+      revision: 0,
+      compactRevision: message.code === 'KVD_COMPACTED' ? message.resumeRevision - 1 : 0,
+    };
+  const isRepeated = message.type !== 'events' && message.revision < position;
+  return { revision: isRepeated ? 0 : message.revision, compactRevision: 0 };
+}
+
+function checkResponse(
+  { replicaId }: Identity,
+  request: Request,
+  response: Response,
+  { revision, compactRevision }: StateProgress,
+): void {
+  if (request.type === 'mutate') return;
+  const asked = requestedRevision(request);
+  const wrong = (what: string): Error => {
+    const how = 'consistency' in request ? `${request.consistency} ` : '';
+    return safety('older', `replica ${replicaId} answered a ${how}${request.type} ${what}`);
+  };
+  if (response.type === 'error') {
+    if (response.code === 'KVD_FUTURE_REVISION' && asked <= revision)
+      throw wrong(`that revision ${asked} is in the future; it told of ${revision} before`);
+    return;
+  }
+  if ('compactRevision' in response && response.compactRevision < compactRevision)
+    throw wrong(`that ${response.compactRevision} is compacted; it said so of ${compactRevision} before`);
+  const oldest = request.type === 'history' ? compactRevision + 1 : compactRevision;
+  if (asked > 0 && asked < oldest)
+    throw wrong(`as of revision ${asked}; it said before that ${compactRevision} is compacted`);
+  const isOfPresent = asked === 0 || request.type === 'history';
+  if (isOfPresent && 'revision' in response && response.revision < revision)
+    throw wrong(`as of revision ${response.revision}; it told of ${revision} before`);
+}
+
+function checkWatchStart(
+  { replicaId }: Identity,
+  fromRevision: number,
+  begin: number,
+  { revision, compactRevision }: StateProgress,
+): void {
+  const wrong = (what: string): Error =>
+    safety('older', `replica ${replicaId} began a watch after revision ${begin}; ${what}`);
+  if (begin < compactRevision) throw wrong(`it said before that ${compactRevision} is compacted`);
+  if (fromRevision === 0 && begin < revision) throw wrong(`it told of ${revision} before`);
+}

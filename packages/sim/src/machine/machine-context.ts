@@ -1,0 +1,41 @@
+/** The parts of the simulated world that a machine uses. */
+import type { ReplicaId } from '@kvd/paxos';
+import type { ReplicaOptions } from '@kvd/replica';
+import type { RollbackChecker } from '../judges/rollbacks.js';
+import type { StateChecker } from '../judges/states.js';
+import type { ProtocolChecker } from '../judges/votes.js';
+import type { Network } from '../network/network.js';
+import type { NetworkNode } from '../network/network-node.js';
+import type { ReplicaOverrides } from '../overrides.js';
+import type { Plan } from '../plan/plan.js';
+import type { VirtualClock } from '../run/clock.js';
+import type { RunJournal } from '../run/journal.js';
+import type { Random } from '../run/random.js';
+import type { Founding } from './founding.js';
+
+export interface MachineContext {
+  readonly plan: Plan;
+  readonly parts: ReplicaOverrides;
+  readonly clock: VirtualClock;
+  readonly random: Random;
+  readonly journal: RunJournal;
+  readonly network: Network;
+  readonly votes: ProtocolChecker;
+  readonly states: StateChecker;
+  readonly rollbacks: RollbackChecker;
+  readonly founding: Founding;
+  /** The addresses that a joining replica may contact. */
+  readonly contacts: NonNullable<ReplicaOptions['contacts']>;
+  /** All machines, including this one. */
+  readonly machines: readonly (NetworkNode & { readonly isUp: boolean })[];
+  /** Runs a callback. An exception ends the run with a violation. */
+  guard(run: () => void): void;
+  /** Signals that asynchronous work has started, which must finish before the next event. */
+  settle(): void;
+  /** Called when a replica becomes leader. */
+  onLeading(id: ReplicaId): void;
+  /** Called when a machine's process has ended. */
+  onDown(machine: NetworkNode): void;
+  /** Called when a process refuses to start. Throws if the refusal was not expected. */
+  onRefused(machine: NetworkNode, error: unknown): void;
+}

@@ -1,0 +1,32 @@
+/** A machine, as the simulated network sees it. */
+import type { Identity, ReplicaId } from '@kvd/paxos';
+
+export interface NetworkNode {
+  /** Unique among all machines, including duplicate incarnations. */
+  readonly number: number;
+  readonly id: ReplicaId;
+  readonly identity: Identity | null;
+  /** The number of the process currently running on the machine. */
+  readonly life: number;
+  readonly address: string;
+  /**
+   * What its process announces in the handshake: the cluster id ('' if it has none yet), and the cluster version that
+   * its release supports.
+   */
+  readonly clusterId: string;
+  readonly level: number;
+  /**
+   * True if its process dials the other machine at that machine's address. It can send only to machines that it dials.
+   */
+  dials(other: NetworkNode): boolean;
+  /**
+   * Delivers an event to the process, immediately or when its pause ends. If the process dies first, the event is
+   * dropped.
+   */
+  deliver(run: () => void): void;
+  onFrame(from: Identity, bytes: Uint8Array): void;
+  onConnected(from: Identity, address: string): void;
+  onDisconnected(from: Identity): void;
+  /** True if the handshake allows the two machines to communicate. */
+  accepts(other: NetworkNode): boolean;
+}

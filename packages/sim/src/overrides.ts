@@ -1,0 +1,28 @@
+/** Hooks with which a test overrides components of a replica, to plant a bug. By default nothing is overridden. */
+import type { Identity } from '@kvd/paxos';
+import type { LogStore, Replica, ReplicaPorts } from '@kvd/replica';
+import type { KvState } from '@kvd/store';
+
+/** The process that an overridden component belongs to. */
+export interface OverrideContext {
+  readonly id: number;
+  readonly identity: Identity;
+  /** Runs the callback after a delay, unless the process has ended by then. */
+  after(delayMs: number, run: () => void): void;
+  now(): number;
+}
+
+export interface ReplicaOverrides {
+  /** Creates the Paxos core of every replica. */
+  readonly core?: NonNullable<ReplicaPorts['core']>;
+  /** Patches methods of the log. */
+  log?(log: LogStore, owner: OverrideContext): void;
+  /** Patches methods of the state machine. The invariant checkers observe the patched behavior. */
+  state?(state: KvState, owner: OverrideContext): void;
+  /** Called after the replica is created, before it starts. */
+  replica?(replica: Replica, owner: OverrideContext): void;
+  /** Called after the run, to undo changes to shared objects. */
+  restore?(): void;
+}
+
+export const NO_OVERRIDES: ReplicaOverrides = {};

@@ -1,0 +1,93 @@
+/**
+ * Building blocks for the faults of random plans and scenarios: cluster-aware random draws, and constructors for common
+ * faults.
+ */
+import { Random, times } from '../run/random.js';
+import type { Fault, CrashTrigger, PlannedMemberChange, PlanShape, Target, WritesAtCrash } from './plan.js';
+
+/** The random number generator for one plan's faults. */
+export class FaultRandom extends Random {
+  constructor(
+    seed: number,
+    stream: string,
+    readonly plan: PlanShape,
+  ) {
+    super(seed, stream);
+  }
+
+  /** The ids of the founding members. */
+  get ids(): number[] {
+    return times(this.plan.replicas, (i) => i + 1);
+  }
+
+  /** The number of the first spare machine. */
+  get spare(): number {
+    return this.plan.replicas + 1;
+  }
+
+  founder(): number {
+    return this.integer(1, this.plan.replicas);
+  }
+
+  /** The leader, or a random founding member. */
+  anybody(): Target {
+    return this.chance(0.5) ? 'leader' : this.founder();
+  }
+
+  /** A duration of `low` to `high` election timeouts, in ms: the time scale on which interesting things happen. */
+  elections(low: number, high: number): number {
+    return this.plan.electionTimeoutMs * this.between(low, high);
+  }
+
+  part(): 'log' | 'state' {
+    return this.pick(['log', 'state']);
+  }
+
+  role(): 'acceptor' | 'learner' | 'proposer' {
+    return this.pick(['acceptor', 'learner', 'proposer']);
+  }
+
+  writes(): WritesAtCrash {
+    return this.pick(['lost', 'some', 'all']);
+  }
+
+  /** Like writes(), but never `all`. */
+  loss(): 'lost' | 'some' {
+    return this.pick(['lost', 'some']);
+  }
+
+  fuse(countMax: number, of: readonly CrashTrigger['what'][] = ['send', 'write']): CrashTrigger {
+    return { what: this.pick(of), count: this.integer(1, countMax) };
+  }
+}
+
+export function crash(
+  replica: Target,
+  downMs: number,
+  writes: WritesAtCrash,
+  fuse: CrashTrigger | null,
+  atMs: number,
+): Fault {
+  return { kind: 'crash', replica, downMs, writes, sideLags: false, fuse, atMs };
+}
+
+export function wipe(replica: Target, downMs: number, atMs: number): Fault {
+  return { kind: 'wipe', replica, downMs, atMs };
+}
+
+/**
+ * Partitions a replica from all others, in both directions. If `noticed` is false, its connections go silent instead of
+ * breaking.
+ */
+export function cutOff(replica: Target, forMs: number, atMs: number, noticed = true): Fault {
+  return { kind: 'partition', side: [replica], oneWay: false, noticed, forMs, atMs };
+}
+
+export function ask(atMs: number, what: PlannedMemberChange): Fault {
+  return { kind: 'members', ask: what, atMs };
+}
+
+/** Sorts faults or operations by their times. */
+export function inOrder<T extends { readonly atMs: number }>(list: readonly T[]): T[] {
+  return list.toSorted((a, b) => a.atMs - b.atMs);
+}

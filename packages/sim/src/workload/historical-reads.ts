@@ -1,0 +1,154 @@
+/**
+ * Workload operations for historical reads and paginated range reads. Every response is checked as it arrives
+ * (judges/responses.ts).
+ */
+import {
+  type Consistency,
+  type ErrorCode,
+  type HistoryRequest,
+  NON_SYSTEM_RANGES,
+  type ScanRequest,
+} from '@kvd/protocol';
+import { text } from '../reference/plain-txn.js';
+import type { PlainRange } from '../reference/versions.js';
+import type { Caller } from './caller.js';
+import { BANK, bytes, bytesOf, ENTIRE_KEYSPACE, keyAt } from './keys.js';
+import { type Performers, scanOf, type Task } from './requests.js';
+
+/** The errors that are legitimate responses to a historical read. */
+export const REFUSALS: readonly ErrorCode[] = ['KVD_COMPACTED', 'KVD_FUTURE_REVISION'];
+const PAGES_MAX = 12;
+/** A stale read of the replica's local state, regardless of the other replicas. */
+const LOCAL_READ = { consistency: 'stale', limit: 0 } as const;
+
+export const HISTORICAL_READS = {
+  'get-past': (task) =>
+    task.caller.read({ type: 'get', ...drawPast(task), key: bytes(keyAt(task.key)) }, task.done, REFUSALS),
+  'bank-past': (task) => {
+    const { revision } = drawPast(task);
+    readBank(task.caller, task.random.chance(0.5) ? revision : 0, task.done);
+  },
+  'scan-past': (task) => {
+    const { caller, random, key, done } = task;
+    const { revision, consistency } = drawPast(task);
+    const range = random.pick([ENTIRE_KEYSPACE, { from: 'k', to: 'l' }, { from: keyAt(key), to: '' }]);
+    const shape = {
+      consistency,
+      limit: random.pick([0, 1, 2, 3]),
+      keysOnly: random.chance(0.2),
+      countOnly: random.chance(0.1),
+      reverse: random.chance(0.4),
+    };
+    scanOn(caller, range, shape, random.chance(0.3) ? 0 : revision, done);
+  },
+  history: (task) => {
+    const { caller, random, done } = task;
+    const { revision, consistency } = drawPast(task);
+    historyOn(
+      caller,
+      random.pick([ENTIRE_KEYSPACE, BANK]),
+      { consistency, limit: random.pick([0, 1, 4]) },
+      random.chance(0.3) ? 0 : revision,
+      done,
+    );
+  },
+  leases: (task) => {
+    const { timeoutMs, consistency } = drawPast(task);
+    task.caller.read({ type: 'leases', timeoutMs, consistency, lease: 0, after: 0 }, task.done);
+  },
+  // Reads everything that one replica has, both current and historical.
+  audit: ({ caller, done }) => {
+    const { reference, floor } = caller.ledger;
+    const all = ENTIRE_KEYSPACE;
+    const oldest = reference.compactRevisionOf(all);
+    historyOn(caller, all, LOCAL_READ, 0, () =>
+      scanOn(caller, all, LOCAL_READ, oldest, () =>
+        scanOn(caller, all, LOCAL_READ, Math.floor((oldest + floor) / 2), () => {
+          // The keys that sort after the system keyspace may retain a longer history.
+          const [, others] = NON_SYSTEM_RANGES;
+          const { compactRevision } = reference;
+          historyOn(caller, others, LOCAL_READ, 0, () =>
+            scanOn(caller, others, LOCAL_READ, compactRevision, done),
+          );
+        }),
+      ),
+    );
+  },
+} satisfies Performers;
+
+/** Picks a revision, occasionally a future one, and a consistency level. */
+function drawPast({ caller, random }: Task): {
+  readonly revision: number;
+  readonly consistency: Consistency;
+  readonly timeoutMs: number;
+} {
+  const { floor } = caller.ledger;
+  const near = Math.max(1, floor - random.pick([0, 1, 2, 5, 20, 100]));
+  return {
+    revision: random.chance(0.05) ? floor + 1000 : near,
+    consistency: random.chance(0.3) ? 'stale' : 'linearizable',
+    timeoutMs: caller.plan.attemptMs,
+  };
+}
+
+/** Reads and checks the balances at a revision; 0 means the current one. Passes null if they could not be read. */
+export function readBank(
+  caller: Caller,
+  revision: number,
+  then: (balances: readonly number[] | null) => void,
+): void {
+  caller.read(
+    scanOf(BANK, revision, caller.plan.attemptMs),
+    (_, response) => {
+      if (response?.type !== 'page') return then(null);
+      const balances = response.entries.map(({ value }) => Number(text(value)));
+      caller.ledger.judgeBank(balances, response.revision);
+      then(balances);
+    },
+    REFUSALS,
+  );
+}
+
+/** Reads page after page, all at the revision of the first. */
+function scanOn(
+  caller: Caller,
+  range: PlainRange,
+  shape: Partial<ScanRequest>,
+  revision: number,
+  done: () => void,
+): void {
+  caller.read(
+    scanOf(range, revision, caller.plan.attemptMs, shape),
+    (_, response) => {
+      if (response?.type !== 'page' || response.next === null || caller.isRetired) return done();
+      // Each page may come from another replica, which may be behind.
+      scanOn(
+        caller,
+        { ...range, [shape.reverse ? 'to' : 'from']: text(response.next) },
+        shape,
+        response.revision,
+        done,
+      );
+    },
+    REFUSALS,
+  );
+}
+
+function historyOn(
+  caller: Caller,
+  range: PlainRange,
+  shape: Pick<HistoryRequest, 'consistency' | 'limit'>,
+  revision: number,
+  done: () => void,
+): void {
+  const page = (start: HistoryRequest['start'], pages: number): void =>
+    caller.read(
+      { type: 'history', timeoutMs: caller.plan.attemptMs, ...bytesOf(range), ...shape, start },
+      (_, response) =>
+        response?.type !== 'history' || response.next === null || pages > PAGES_MAX
+          ? done()
+          : page(response.next, pages + 1),
+      REFUSALS,
+    );
+  page({ revision, index: 0 }, 1);
+}

@@ -1,0 +1,110 @@
+/**
+ * DNS resolution and the connect timeout for new connections to HOST:PORT. The name is resolved for each connection,
+ * because its address may change. While DNS is slow or failing, the last known address is used. Time spent on the
+ * lookup does not count toward the connect timeout.
+ */
+import { lookup, type LookupAddress, type LookupOptions } from 'node:dns';
+import { isIP, type LookupFunction } from 'node:net';
+
+/**
+ * A resolver that has lost its first name server responds after 5 s, and queries several names if there are search
+ * domains.
+ */
+const LOOKUP_MS_MAX = 30_000;
+/** After this time the last known addresses are used. */
+const CACHE_FALLBACK_MS = 500;
+const NAMES_MAX = 1_000;
+/** Deno 2.3 rejects a request with the `lookup` option, so Deno is left to resolve names itself. */
+const HAS_LOOKUP_OPTION = process.versions['deno'] === undefined;
+
+type LookupCallback = (error: NodeJS.ErrnoException | null, addresses: readonly LookupAddress[]) => void;
+
+class DnsCache {
+  private readonly known = new Map<string, readonly LookupAddress[]>();
+  /** The callers that wait for a lookup in flight, so that a slow resolver is queried only once. */
+  private readonly waiting = new Map<string, LookupCallback[]>();
+
+  lookup(name: string, options: LookupOptions, onAnswer: LookupCallback): void {
+    const known = this.known.get(name);
+    let isAnswered = false;
+    const answer: LookupCallback = (error, addresses) => {
+      if (isAnswered) return;
+      isAnswered = true;
+      clearTimeout(timer);
+      if (error === null || known === undefined) onAnswer(error, addresses);
+      else onAnswer(null, known);
+    };
+    const timer = known === undefined ? undefined : setTimeout(() => answer(null, known), CACHE_FALLBACK_MS);
+    const waiting = this.waiting.get(name);
+    if (waiting !== undefined) {
+      waiting.push(answer);
+      return;
+    }
+    this.waiting.set(name, [answer]);
+    lookup(name, { ...options, all: true }, (error, addresses) => {
+      if (error === null) this.remember(name, addresses);
+      const callbacks = this.waiting.get(name) ?? [];
+      this.waiting.delete(name);
+      for (const notify of callbacks) notify(error, addresses);
+    });
+  }
+
+  private remember(name: string, addresses: readonly LookupAddress[]): void {
+    if (!this.known.has(name) && this.known.size >= NAMES_MAX) this.known.clear();
+    this.known.set(name, addresses);
+  }
+}
+
+/** Shared by all connections of the process, which dial the same few names. */
+const dnsCache = new DnsCache();
+
+/** Aborts a connection attempt when the other end takes too long. */
+export class DialDeadline {
+  /** True while the host name is being resolved. */
+  isLookingUp: boolean;
+  private readonly answerMs: number;
+  private readonly onLate: (reason: string) => void;
+  private timer: NodeJS.Timeout;
+
+  /**
+   * `answerMs` counts from when the address is resolved. `onLate` is called at most once, and not after clear(); its
+   * `reason` is worded to follow the address in a message.
+   */
+  constructor(address: string, answerMs: number, onLate: (reason: string) => void) {
+    this.answerMs = answerMs;
+    this.onLate = onLate;
+    const host = address.slice(0, address.lastIndexOf(':')).replace(/^\[|\]$/g, '');
+    this.isLookingUp = HAS_LOOKUP_OPTION && isIP(host) === 0;
+    this.timer = this.isLookingUp
+      ? setTimeout(() => onLate(`has a name that was not looked up in ${LOOKUP_MS_MAX} ms`), LOOKUP_MS_MAX)
+      : this.wait();
+  }
+
+  /** To be passed in the options of the connection. */
+  get lookup(): LookupFunction | undefined {
+    return HAS_LOOKUP_OPTION ? this.lookUpName : undefined;
+  }
+
+  private readonly lookUpName: LookupFunction = (name, options, callback) => {
+    dnsCache.lookup(name, options, (error, addresses) => {
+      if (this.isLookingUp) {
+        this.isLookingUp = false;
+        clearTimeout(this.timer);
+        this.timer = this.wait();
+      }
+      const [first] = addresses ?? [];
+      if (error !== null || first === undefined) callback(error ?? new Error(`${name} has no address`), '');
+      else if (options.all) callback(null, [...addresses]);
+      else callback(null, first.address, first.family);
+    });
+  };
+
+  clear(): void {
+    this.isLookingUp = false;
+    clearTimeout(this.timer);
+  }
+
+  private wait(): NodeJS.Timeout {
+    return setTimeout(() => this.onLate(`did not answer in ${this.answerMs} ms`), this.answerMs);
+  }
+}

@@ -1,0 +1,193 @@
+/**
+ * Finds keys for which LevelDB may return a stale version. Release 0.1.0 wrote databases without following the rule in
+ * level-readers.ts, so the versions of a key may be split across tables of one level, or be in the wrong order of
+ * levels.
+ *
+ * It reads the tables directly, because LevelDB might compact the database on open and drop the newer version. The
+ * caller then rewrites the newest versions, which puts them above all others.
+ *
+ * A database is scanned only once. Afterwards a marker file in it records the name of its MANIFEST. Every program that
+ * opens the database starts a new MANIFEST. So if a release without the rule was used in between, the marker file is
+ * outdated, and the tables are scanned again.
+ */
+import { closeSync, existsSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
+import type { StoreOp } from '../database/ordered-store.js';
+import { StoreError } from '../errors.js';
+import { isUnreadable, readText } from '../read-retry.js';
+import { contentsOf, type LiveTable } from './level-manifest.js';
+import { entriesIn, blockHandlesIn, TableFile } from './table-file.js';
+import { batchesIn, operationsOf, writeAheadFiles } from './write-ahead-file.js';
+
+/** LevelDB ignores files with such names. */
+const IN_ORDER_FILE = 'IN-ORDER';
+const UNCHECKED = 'UNCHECKED';
+/** Follows each key in a table: the sequence number, with the operation type in the lowest byte. */
+const TRAILER_BYTES = 8;
+const DELETION = 0n;
+/** Number of keys read before yielding to the event loop. */
+const KEYS_PER_YIELD = 10_000;
+
+/**
+ * True if the state must be checked record by record. A newer version may already be lost, which only the records
+ * themselves can show. The log is read in full at every startup anyway. Stays true until `stateWasChecked` is called,
+ * even across a crash.
+ */
+export function mustCheckState(directory: string): boolean {
+  const unchecked = join(directory, UNCHECKED);
+  if (!isInOrder(directory) && !existsSync(unchecked)) writeFileSync(unchecked, '');
+  return existsSync(unchecked);
+}
+
+export function stateWasChecked(directory: string): void {
+  rmSync(join(directory, UNCHECKED), { force: true });
+}
+
+/** True if only programs that follow the rule have used the database since it was created or scanned. */
+export function isInOrder(directory: string): boolean {
+  if (!existsSync(join(directory, 'CURRENT'))) return true;
+  const note = join(directory, IN_ORDER_FILE);
+  return existsSync(note) && readInOrderFile(note) === manifestNameOf(directory);
+}
+
+/** An unreadable marker file counts as missing. */
+function readInOrderFile(path: string): string {
+  try {
+    return readFileSync(path, 'latin1');
+  } catch (error) {
+    if (isUnreadable(error)) return '';
+    throw error;
+  }
+}
+
+/** The database must be open. */
+export function markInOrder(directory: string): void {
+  try {
+    writeFileSync(join(directory, IN_ORDER_FILE), manifestNameOf(directory));
+  } catch {
+    // The disk may be full. The next startup then scans the tables again.
+  }
+}
+
+const manifestNameOf = (directory: string): string =>
+  readText('CURRENT', join(directory, 'CURRENT'), 'latin1');
+
+interface Version {
+  readonly key: Buffer;
+  /** A higher one is newer. */
+  readonly trailer: bigint;
+  readonly value: Buffer;
+  readonly table: LiveTable;
+}
+
+/**
+ * Returns the newest version of each affected key. Null if a table is corrupt, which verification reports.
+ * @throws StoreError, or a file system error
+ */
+export async function misorderedVersions(directory: string): Promise<readonly StoreOp[] | null> {
+  try {
+    return await readMisordered(directory);
+  } catch (error) {
+    if (error instanceof StoreError && error.kind === 'damaged') return null;
+    throw error;
+  }
+}
+
+async function readMisordered(directory: string): Promise<readonly StoreOp[]> {
+  const { tables, firstWriteAhead } = contentsOf(directory);
+  const found = new Map<string, StoreOp>();
+  let keys = 0;
+  for (const versions of versionsByKey(directory, tables)) {
+    keys += 1;
+    if (keys % KEYS_PER_YIELD === 0) await setImmediate();
+    if (versions.length === 1 || !areMisordered(versions)) continue;
+    const { key, trailer, value } = versions.reduce((a, b) => (a.trailer > b.trailer ? a : b));
+    const isDeleted = (trailer & 0xffn) === DELETION;
+    // Copied, so that they do not retain the buffers of whole tables.
+    found.set(key.toString('latin1'), {
+      key: Buffer.from(key),
+      value: isDeleted ? null : Buffer.from(value),
+    });
+  }
+  // Versions in a WAL file are newer, and become the topmost table.
+  if (found.size > 0)
+    for (const name of writeAheadFiles(directory, firstWriteAhead))
+      for (const batch of batchesIn(readFileSync(join(directory, name))))
+        for (const { key } of operationsOf(batch)) found.delete(key.toString('latin1'));
+  return [...found.values()];
+}
+
+/** `versions` are in the order in which LevelDB searches. */
+function areMisordered(versions: readonly Version[]): boolean {
+  return versions.some((version, i) => {
+    const before = versions[i - 1];
+    if (before === undefined) return false;
+    const { level } = version.table;
+    const isNextTable = level > 0 && before.table.level === level && before.table !== version.table;
+    return isNextTable || before.trailer < version.trailer;
+  });
+}
+
+/** All versions of each key, key by key. */
+function* versionsByKey(directory: string, tables: readonly LiveTable[]): Generator<readonly Version[]> {
+  const sources = sourcesOf(tables).map((source) => versionsIn(directory, source));
+  const heads = sources.map((source) => nextOf(source));
+  for (;;) {
+    let first: Version | null = null;
+    for (const head of heads)
+      if (head !== null && (first === null || head.key.compare(first.key) < 0)) first = head;
+    if (first === null) return;
+    const versions: Version[] = [];
+    for (const [i, source] of sources.entries()) {
+      for (let head = heads[i] ?? null; head?.key.equals(first.key); head = heads[i] ?? null) {
+        versions.push(head);
+        heads[i] = nextOf(source);
+      }
+    }
+    yield versions;
+  }
+}
+
+function nextOf(versions: Generator<Version>): Version | null {
+  const next = versions.next();
+  return next.done === true ? null : next.value;
+}
+
+/**
+ * Tables in the order in which LevelDB searches: those of level 0 one by one, the latest first; then each
+ * level as a whole.
+ */
+function sourcesOf(tables: readonly LiveTable[]): readonly (readonly LiveTable[])[] {
+  const inLevel = (wanted: number): LiveTable[] => tables.filter(({ level }) => level === wanted);
+  const levels = [...new Set(tables.map(({ level }) => level))]
+    .sort((a, b) => a - b)
+    .filter((level) => level > 0);
+  const byFirstKey = (a: LiveTable, b: LiveTable): number => {
+    const order = userKey(a.smallest).compare(userKey(b.smallest));
+    return order !== 0 || trailerOf(a.smallest) > trailerOf(b.smallest) ? order || -1 : 1;
+  };
+  return [
+    ...inLevel(0)
+      .sort((a, b) => b.number - a.number)
+      .map((table) => [table]),
+    ...levels.map((level) => inLevel(level).sort(byFirstKey)),
+  ];
+}
+
+function* versionsIn(directory: string, tables: readonly LiveTable[]): Generator<Version> {
+  for (const table of tables) {
+    const file = openSync(join(directory, table.name), 'r');
+    try {
+      const blocks = new TableFile(file);
+      for (const place of blockHandlesIn(blocks.block(blocks.footer().index)))
+        for (const { key, value } of entriesIn(blocks.block(place)))
+          yield { key: userKey(key), trailer: trailerOf(key), value, table };
+    } finally {
+      closeSync(file);
+    }
+  }
+}
+
+const userKey = (key: Buffer): Buffer => key.subarray(0, key.length - TRAILER_BYTES);
+const trailerOf = (key: Buffer): bigint => key.readBigUInt64LE(key.length - TRAILER_BYTES);

@@ -1,0 +1,88 @@
+/**
+ * Reads files from a disk that may have bad sectors. A read that fails with an I/O error is retried; if it keeps
+ * failing, the file counts as damaged. LevelDB cannot do this: it memory-maps its tables, so an unreadable page kills
+ * the process.
+ */
+import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
+import { damaged } from './errors.js';
+
+/**
+ * Errors that file systems report for unreadable sectors or metadata (EIO, EBADMSG, EUCLEAN). Errors about limits,
+ * permissions or space (EMFILE, EACCES, ENOSPC) do not indicate damaged data.
+ */
+const UNREADABLE = /\bEIO\b|\bEBADMSG\b|unknown system error -(74|117)\b|input\/output error/i;
+/** Delays before the second and the third attempt. */
+const RETRY_DELAYS_MS = [100, 900];
+const PIECE_BYTES = 1024 * 1024;
+
+export function isUnreadable(error: unknown): boolean {
+  return error instanceof Error && UNREADABLE.test(error.message);
+}
+
+/**
+ * Calls `read`, and retries a few times if it fails with an I/O error.
+ * @throws StoreError damaged: all attempts failed. Other errors from `read` are thrown immediately.
+ */
+export function withReadRetries<T>(name: string, read: () => T): T {
+  for (const pauseMs of RETRY_DELAYS_MS) {
+    try {
+      return read();
+    } catch (error) {
+      if (!isUnreadable(error)) throw error;
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, pauseMs);
+    }
+  }
+  try {
+    return read();
+  } catch (error) {
+    throw isUnreadable(error) ? damaged(`${name} cannot be read: ${(error as Error).message}`) : error;
+  }
+}
+
+/** @throws StoreError damaged: the disk cannot read it */
+export function readBytes(name: string, path: string): Buffer {
+  return withReadRetries(name, () =>
+    withFile(path, 'r', (file) => {
+      const bytes = Buffer.alloc(fstatSync(file).size + 1);
+      return bytes.subarray(0, readFully(file, bytes, 0));
+    }),
+  );
+}
+
+/** @throws the same errors as readBytes */
+export function readText(name: string, path: string, encoding: 'utf8' | 'latin1' = 'utf8'): string {
+  return readBytes(name, path).toString(encoding);
+}
+
+export function withFile<T>(path: string, flags: string, task: (file: number) => T): T {
+  const file = openSync(path, flags);
+  try {
+    return task(file);
+  } finally {
+    closeSync(file);
+  }
+}
+
+/** Fills `buffer` from `position` on, or to the end of the file. Returns the number of bytes read. */
+export function readFully(file: number, buffer: Buffer, position: number): number {
+  let length = 0;
+  // A read that hits an unreadable page returns only the bytes before it.
+  for (let read = 1; read > 0 && length < buffer.length; length += read)
+    read = readSync(file, buffer, length, buffer.length - length, position + length);
+  return length;
+}
+
+/**
+ * Reads a file to its end and discards the content.
+ * @throws StoreError damaged: the disk cannot read it
+ */
+export function checkReadable(name: string, path: string): void {
+  const file = withReadRetries(name, () => openSync(path, 'r'));
+  const piece = Buffer.allocUnsafeSlow(PIECE_BYTES);
+  try {
+    for (let position = 0, read = piece.length; read === piece.length; position += read)
+      read = withReadRetries(name, () => readFully(file, piece, position));
+  } finally {
+    closeSync(file);
+  }
+}

@@ -1,0 +1,104 @@
+/**
+ * Archive retention and compaction, which keep the number of files small: deletes expired files and merges small log
+ * segments. A merged segment is removed only after its replacement is on disk. Only the holder of the lock may do this.
+ */
+import { createHash, type Hash } from 'node:crypto';
+import { type ArchiveDirectory, segmentName } from './archive-directory.js';
+import { encodeLogItem, LOG_MAGIC, type LogEnd } from './log-format.js';
+import { blocksOf } from './segments.js';
+import { type BaseBackup, highest, type ArchiveSegment, type RecoveryWindow } from './timeline.js';
+
+/** Minimum number of consecutive segments that are merged into one. */
+const MERGED_SEGMENTS_MIN = 64;
+const MERGED_BYTES_MAX = 64 * 1024 * 1024;
+/** Larger files are left as they are. */
+const SMALL_BYTES = 16 * 1024 * 1024;
+/**
+ * Segments that cover less than a minute are merged first, then those that cover less than an hour. So each byte is
+ * written three times.
+ */
+const SPANS_MS = [60_000, 3_600_000];
+
+/**
+ * The files that are not needed to restore any point since `oldestMs`. A pure function.
+ * @param parts all segments in the directory, including those outside any recovery window
+ */
+export function expiredFilesOf(
+  bases: readonly BaseBackup[],
+  parts: readonly ArchiveSegment[],
+  oldestMs: number,
+): string[] {
+  const ascending = [...bases].sort((a, b) => a.slot - b.slot);
+  // A replica with a slow clock must not make its base backup, and everything before it, look expired. So the archive's
+  // clock is considered too.
+  let latestMs = 0;
+  const isOld = ascending.map(({ slot, wallMs }) => {
+    const part = parts.find(({ first, last }) => first <= slot && slot <= last);
+    latestMs = Math.max(latestMs, wallMs, part?.completeMs ?? 0);
+    return latestMs <= oldestMs;
+  });
+  const first = ascending[isOld.lastIndexOf(true)] ?? ascending[0];
+  if (first === undefined) return [];
+  const old = bases.filter(({ slot }) => slot < first.slot);
+  return [...old, ...parts.filter(({ last }) => last <= first.slot)].map(({ name }) => name);
+}
+
+/** Consecutive segments that should be merged; empty if there are too few. A pure function. */
+export function segmentsToMerge({ parts, bases }: RecoveryWindow): readonly ArchiveSegment[] {
+  for (const spanMs of SPANS_MS) {
+    let row: ArchiveSegment[] = [];
+    let bytes = 0;
+    let sinceMs = bases[0]?.wallMs ?? 0;
+    for (const part of parts) {
+      const isSmall = part.bytes < SMALL_BYTES && part.completeMs - sinceMs < spanMs;
+      sinceMs = part.completeMs;
+      if (row.length >= MERGED_SEGMENTS_MIN && (!isSmall || bytes + part.bytes > MERGED_BYTES_MAX))
+        return row;
+      if (!isSmall || bytes + part.bytes > MERGED_BYTES_MAX) {
+        row = [];
+        bytes = 0;
+      }
+      if (isSmall) row.push(part);
+      if (isSmall) bytes += part.bytes;
+      if (row.length >= 2 * MERGED_SEGMENTS_MIN) return row;
+    }
+    if (row.length >= MERGED_SEGMENTS_MIN) return row;
+  }
+  return [];
+}
+
+/**
+ * Merges the segments into one file, then removes them.
+ * @throws ArchiveError damaged: one of them is damaged
+ */
+export async function mergeSegments(
+  folder: ArchiveDirectory,
+  parts: readonly ArchiveSegment[],
+): Promise<void> {
+  const [first, last] = [parts[0], parts.at(-1)];
+  if (first === undefined || last === undefined || first === last) return;
+  const file = await folder.begin('joined');
+  const hash: Hash = createHash('sha256');
+  const write = async (bytes: Buffer): Promise<void> => {
+    hash.update(bytes);
+    await file.write(bytes);
+  };
+  try {
+    await write(LOG_MAGIC);
+    for (const part of parts)
+      for await (const { item, bytes } of blocksOf(folder, part)) if (item.type !== 'end') await write(bytes);
+    const end: LogEnd = {
+      lastSlot: last.last,
+      latestMs: highest(parts, 'latestMs'),
+      completeMs: last.completeMs,
+      revision: last.revision,
+      sha256: hash.digest(),
+    };
+    await file.write(encodeLogItem({ type: 'end', ...end }));
+    await file.commit(segmentName(first.first, last.last));
+  } catch (error) {
+    await file.drop();
+    throw error;
+  }
+  await folder.remove(parts.map(({ name }) => name));
+}

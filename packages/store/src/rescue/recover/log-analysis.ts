@@ -1,0 +1,310 @@
+/**
+ * Determines what the survivors' logs prove after quorum loss: which slots are chosen, which may be, and where a value
+ * that no survivor has may have been chosen and acknowledged. It does no I/O.
+ *
+ * There are two kinds of evidence. The *presence* of a record ("accepted v at ballot b", "everything through n is
+ * chosen") is always valid evidence: in a damaged log, in a learner's log, and in that of a replica that was wiped
+ * later. The *absence* of a record ("accepted nothing in slot s", "promised nothing above b") counts only if the log
+ * was verified, and if the slot's configuration lists this replica and incarnation as a voter (S5). All other voters of
+ * the slot count as **lost**.
+ *
+ * Let K be the last slot that some survivor knows to be chosen. The rules apply to a slot s above K. Its configuration
+ * (S11) has phase-2 quorums of size q and phase-1 quorums of size p; `lost` is the number of its lost voters.
+ *
+ * 1. The value is *chosen* if a survivor fetched it as chosen, or if q voters accepted it at one ballot.
+ * 2. Let (b, v) be the entry with the highest ballot that any survivor holds in s. If a value was chosen in s at ballot
+ *   b or below, it is v, because the proposer of b had to propose it (Paxos Made Simple, P2c). So v is the value to
+ *   keep.
+ * 3. v *may be chosen* only if the lost voters and the survivors that hold anything in s together number at least q.
+ * 4. A value that *no survivor holds* may be chosen in s only if `lost` is at least q. A survivor that had voted for it
+ *   would still hold it, or by rule 2 the same value at a higher ballot. It also needs a ballot above b, which p voters
+ *   promised. So the lost voters, and the intact ones that promised more than b, must number at least p. It follows
+ *   that no acknowledged write is missing if `lost` is below q.
+ * 5. Slots are applied, and writes acknowledged, in order. So nothing was ever acknowledged from the first slot that
+ *   cannot be chosen onward, though individual later slots may be chosen.
+ * 6. A survivor that accepted in s knew everything through s - alpha. So the configuration is known for every slot in
+ *   which a survivor accepted something. Later slots may depend on configurations that are accepted but perhaps not
+ *   chosen; there, anything that one of them allows is possible. If `lost` is already at least q in slot K + 1, the
+ *   lost replicas may have continued without the survivors indefinitely, and there is no bound.
+ */
+import {
+  type Ballot,
+  type Configuration,
+  type ConfigurationAt,
+  ConfigurationHistory,
+  compareBallots,
+  type Identity,
+  isVoterOf,
+  type LogEntry,
+  phase1Size,
+  phase2Size,
+  type ReplicaId,
+  type Slot,
+  sameBallot,
+  votersOf,
+  ZERO_BALLOT,
+} from '@kvd/paxos';
+
+/** The evidence of one survivor. */
+export interface SurvivorLog {
+  readonly identity: Identity;
+  /** True if the log was verified. Anything that it does not record then did not happen. */
+  readonly intact: boolean;
+  readonly promised: Ballot;
+  /** Every slot through this one is chosen, according to a verified log or state. */
+  readonly knownThrough: Slot;
+  /** Every slot through this one is chosen, according to a damaged log, which may have lost the values. */
+  readonly claimedThrough: Slot;
+  readonly configurations: readonly ConfigurationAt[];
+  /** Entries above knownThrough. For a damaged log, those that are still readable. */
+  readonly accepted: readonly LogEntry[];
+}
+
+/**
+ * - `chosen`: proven.
+ * - `may-be-chosen`: possible, and no other value can be chosen at the ballots that survivors know.
+ * - `not-chosen`: too few voters can have accepted it.
+ * - `nothing-here`: no survivor holds anything in the slot.
+ */
+export type SlotStatus = 'chosen' | 'may-be-chosen' | 'not-chosen' | 'nothing-here';
+
+export interface SlotVerdict {
+  readonly slot: Slot;
+  readonly verdict: SlotStatus;
+  /** The value to keep: one known to be chosen, otherwise the one with the highest ballot. Null if there is none. */
+  readonly entry: LogEntry | null;
+  /** Voters of the slot that accepted it at that ballot. */
+  readonly holders: readonly ReplicaId[];
+  /** Size of a phase-2 quorum, and number of lost voters; 0 if no configuration is known. */
+  readonly quorum: number;
+  readonly lost: number;
+  /** True if a value may have been chosen here that no survivor holds. */
+  readonly unseen: boolean;
+  /** False from the first slot that cannot be chosen onward: nothing there was acknowledged. */
+  readonly acknowledged: boolean;
+}
+
+export interface LogAnalysis {
+  /** The slot K above: a survivor knows that everything through it is chosen. */
+  readonly knownThrough: Slot;
+  /** Every slot through this one is proven to be chosen. */
+  readonly provenThrough: Slot;
+  /** All slots from knownThrough + 1 to the last one in which a survivor holds anything. */
+  readonly slots: readonly SlotVerdict[];
+  /** Slots that may hold acknowledged writes that no survivor has; `last` is null if there is no bound. */
+  readonly unseen: { readonly first: Slot; readonly last: Slot | null } | null;
+  /** The last slot up to which there is a value to keep in every slot. */
+  readonly keepThrough: Slot;
+  readonly configurations: readonly ConfigurationAt[];
+}
+
+interface HeldEntry {
+  readonly by: SurvivorLog;
+  readonly entry: LogEntry;
+}
+
+/** `logs` must have one entry for each incarnation. */
+export function judge(logs: readonly SurvivorLog[]): LogAnalysis {
+  return new SurvivorLogAnalyzer(logs).judgement();
+}
+
+class SurvivorLogAnalyzer {
+  private readonly knownThrough: Slot;
+  private readonly claimedThrough: Slot;
+  private readonly held = new Map<Slot, HeldEntry[]>();
+  private readonly lastHeld: Slot;
+  /** Configurations accepted above knownThrough. */
+  private readonly proposed: ConfigurationAt[] = [];
+  private readonly configurations: readonly ConfigurationAt[];
+  private readonly history: ConfigurationHistory;
+
+  constructor(private readonly logs: readonly SurvivorLog[]) {
+    this.knownThrough = Math.max(0, ...logs.map((log) => log.knownThrough));
+    this.claimedThrough = Math.max(this.knownThrough, ...logs.map((log) => log.claimedThrough));
+    for (const by of logs) for (const entry of by.accepted) this.hold(by, entry);
+    this.lastHeld = [...this.held.keys()].reduce((a, b) => Math.max(a, b), this.knownThrough);
+    this.configurations = this.knownConfigurations();
+    this.history = new ConfigurationHistory(this.configurations);
+  }
+
+  judgement(): LogAnalysis {
+    const { knownThrough, configurations } = this;
+    const slots = this.verdicts();
+    const through = (isPart: (slot: SlotVerdict) => boolean): Slot => {
+      const end = slots.findIndex((slot) => !isPart(slot));
+      return knownThrough + (end < 0 ? slots.length : end);
+    };
+    return {
+      knownThrough,
+      provenThrough: through(({ verdict }) => verdict === 'chosen'),
+      slots,
+      unseen: this.unseenSlots(slots),
+      keepThrough: through(({ entry }) => entry !== null),
+      configurations,
+    };
+  }
+
+  private hold(by: SurvivorLog, entry: LogEntry): void {
+    if (entry.slot <= this.knownThrough) return;
+    const held = this.held.get(entry.slot);
+    if (held === undefined) this.held.set(entry.slot, [{ by, entry }]);
+    else held.push({ by, entry });
+    const { slot, value } = entry;
+    if (value.type === 'configuration') this.proposed.push({ slot, configuration: value.configuration });
+  }
+
+  /**
+   * All configurations that a survivor knows to be chosen, by slot. If there are none, the one in slot 1,
+   * which founds the cluster and governs slot 1 itself.
+   */
+  private knownConfigurations(): ConfigurationAt[] {
+    const bySlot = new Map<Slot, ConfigurationAt>();
+    for (const { configurations } of this.logs) for (const at of configurations) bySlot.set(at.slot, at);
+    const founding = this.entryToKeep(1)?.value;
+    if (bySlot.size === 0 && founding?.type === 'configuration')
+      bySlot.set(1, { slot: 1, configuration: founding.configuration });
+    return [...bySlot.values()].sort((a, b) => a.slot - b.slot);
+  }
+
+  private verdicts(): SlotVerdict[] {
+    const slots: SlotVerdict[] = [];
+    let acknowledged = true;
+    for (let slot = this.knownThrough + 1; slot <= this.lastHeld; slot += 1) {
+      const verdict = this.verdictOf(slot);
+      acknowledged &&= isPossible(verdict);
+      slots.push({ ...verdict, acknowledged });
+    }
+    return slots;
+  }
+
+  private verdictOf(slot: Slot): Omit<SlotVerdict, 'acknowledged'> {
+    const entry = this.entryToKeep(slot);
+    const configuration = this.history.at(slot);
+    const isGoverned = configuration !== null && slot <= this.knownThrough + configuration.alpha;
+    const unseen = this.mayBeUnseen(slot, entry?.ballot ?? ZERO_BALLOT);
+    const verdict = this.classify(slot, entry, isGoverned ? configuration : null, unseen);
+    return {
+      slot,
+      verdict,
+      entry,
+      holders: isGoverned && entry !== null ? this.votersAt(configuration, slot, entry.ballot) : [],
+      quorum: isGoverned ? phase2Size(configuration) : 0,
+      lost: isGoverned ? this.lostOf(configuration) : 0,
+      unseen: unseen && verdict !== 'chosen',
+    };
+  }
+
+  /**
+   * Applies rules 1 to 3. `configuration` is null if the only evidence for the slot is from a learner or a damaged log.
+   */
+  private classify(
+    slot: Slot,
+    entry: LogEntry | null,
+    configuration: Configuration | null,
+    unseen: boolean,
+  ): SlotStatus {
+    if (entry === null) return 'nothing-here';
+    if (entry.chosen) return 'chosen';
+    // The slot is chosen, and by rule 4 there can be no other value.
+    if (slot <= this.claimedThrough) return unseen ? 'may-be-chosen' : 'chosen';
+    if (configuration === null) return 'may-be-chosen';
+    const held = this.heldIn(slot);
+    const quorum = phase2Size(configuration);
+    const isProven = held.some(
+      (other) => this.votersAt(configuration, slot, other.entry.ballot).length >= quorum,
+    );
+    if (isProven) return 'chosen';
+    const holders = votersAmong(configuration, held.map(({ by }) => by).filter(isIntact));
+    return this.lostOf(configuration) + holders.length >= quorum ? 'may-be-chosen' : 'not-chosen';
+  }
+
+  /** Applies rules 4 and 6: may a value that no survivor holds be chosen at a ballot above `floor`? */
+  private mayBeUnseen(slot: Slot, floor: Ballot): boolean {
+    if (slot <= this.claimedThrough && this.heldIn(slot).length === 0) return true;
+    if (!this.history.founded) return true;
+    return this.possibleConfigurations(slot).some((configuration) => {
+      const lost = this.lostOf(configuration);
+      if (lost < phase2Size(configuration)) return false;
+      const promised = this.logs.filter((log) => log.intact && compareBallots(log.promised, floor) > 0);
+      return lost + votersAmong(configuration, promised).length >= phase1Size(configuration);
+    });
+  }
+
+  /**
+   * The configurations that may govern the slot: the known one, and accepted ones that would be in force if
+   * they are chosen.
+   */
+  private possibleConfigurations(slot: Slot): Configuration[] {
+    const known = this.history.at(slot);
+    const decidedBy = slot - this.history.alpha;
+    const proposed = this.proposed.filter((at) => at.slot <= decidedBy).map((at) => at.configuration);
+    return known === null ? proposed : [known, ...proposed];
+  }
+
+  /** Applies rule 5: scans up to the first slot that cannot be chosen. */
+  private unseenSlots(slots: readonly SlotVerdict[]): LogAnalysis['unseen'] {
+    let first: Slot | null = null;
+    let last: Slot = 0;
+    // Beyond this slot, the verdicts no longer change.
+    const horizon = Math.max(this.lastHeld, this.claimedThrough) + this.history.alpha + 1;
+    for (let slot = this.knownThrough + 1; slot <= horizon; slot += 1) {
+      const isClaimed = slot > this.lastHeld && slot <= this.claimedThrough;
+      const verdict = slots[slot - this.knownThrough - 1] ?? this.verdictOf(slot);
+      if (!isPossible(verdict)) return first === null ? null : { first, last };
+      if (!verdict.unseen) continue;
+      first ??= slot;
+      // The other slots that a damaged log claims have the same verdict.
+      if (isClaimed) slot = this.claimedThrough;
+      last = slot;
+    }
+    return first === null ? null : { first, last: null };
+  }
+
+  /** The value to keep. A value known to be chosen comes first, then the highest ballot. (Rule 2) */
+  private entryToKeep(slot: Slot): LogEntry | null {
+    let entryToKeep: LogEntry | null = null;
+    for (const { entry } of this.heldIn(slot)) {
+      if (entryToKeep === null || isStronger(entry, entryToKeep)) entryToKeep = entry;
+    }
+    return entryToKeep;
+  }
+
+  private heldIn(slot: Slot): readonly HeldEntry[] {
+    return this.held.get(slot) ?? [];
+  }
+
+  /** Includes voters with damaged logs, because a recorded acceptance remains valid evidence. */
+  private votersAt(configuration: Configuration, slot: Slot, ballot: Ballot): ReplicaId[] {
+    const holders = this.heldIn(slot).filter(
+      ({ entry }) => !entry.chosen && sameBallot(entry.ballot, ballot),
+    );
+    return votersAmong(
+      configuration,
+      holders.map(({ by }) => by),
+    );
+  }
+
+  /** Number of voters without a verified log. */
+  private lostOf(configuration: Configuration): number {
+    return votersOf(configuration).length - votersAmong(configuration, this.logs.filter(isIntact)).length;
+  }
+}
+
+const isIntact = (log: SurvivorLog): boolean => log.intact;
+
+/** The distinct voters among the logs, by replica and incarnation (S5). */
+function votersAmong(configuration: Configuration, logs: readonly SurvivorLog[]): ReplicaId[] {
+  const ids = logs
+    .filter((log) => isVoterOf(configuration, log.identity))
+    .map((log) => log.identity.replicaId);
+  return [...new Set(ids)].sort((a, b) => a - b);
+}
+
+function isPossible({ verdict, unseen }: Pick<SlotVerdict, 'verdict' | 'unseen'>): boolean {
+  return unseen || verdict === 'chosen' || verdict === 'may-be-chosen';
+}
+
+function isStronger(a: LogEntry, b: LogEntry): boolean {
+  if (a.chosen !== b.chosen) return a.chosen;
+  return compareBallots(a.ballot, b.ballot) > 0;
+}

@@ -1,0 +1,37 @@
+/**
+ * A queue's sliding window rate limit: how many jobs may start. The state records job start times in the key `begun`,
+ * as a small number of marks.
+ *
+ * Rule: a mark counts until its newest job is older than the limit's window.
+ * Why: this way no interval of that length, wherever it begins, contains more job starts than allowed.
+ */
+import type { ClusterMs, QueueLimit } from '@kvd/protocol';
+
+/** Each mark holds a time and the number of jobs that started in its bucket up to that time. */
+export type JobStartMarks = readonly (readonly [clusterMs: ClusterMs, jobs: number])[];
+
+/** The window is divided into this many buckets. Jobs that start within one bucket share a mark. */
+const WINDOW_BUCKETS = 16;
+
+/** Marks that are too old, or were written by another cluster whose time is ahead, do not count. */
+function marksInWindow(begun: JobStartMarks, { perMs }: QueueLimit, now: ClusterMs): JobStartMarks {
+  return begun.filter(([ms]) => ms <= now && ms > now - perMs);
+}
+
+export function remainingJobStarts(limit: QueueLimit | null, begun: JobStartMarks, now: ClusterMs): number {
+  if (limit === null) return Number.POSITIVE_INFINITY;
+  return marksInWindow(begun, limit, now).reduce((left, [, jobs]) => left - jobs, limit.jobs);
+}
+
+export function withJobStarts(
+  limit: QueueLimit,
+  begun: JobStartMarks,
+  now: ClusterMs,
+  jobs: number,
+): JobStartMarks {
+  const marks = marksInWindow(begun, limit, now);
+  const [ms, last] = marks.at(-1) ?? [0, 0];
+  const bucketMs = limit.perMs / WINDOW_BUCKETS;
+  const isSame = last > 0 && Math.floor(ms / bucketMs) === Math.floor(now / bucketMs);
+  return isSame ? [...marks.slice(0, -1), [now, last + jobs]] : [...marks, [now, jobs]];
+}

@@ -1,0 +1,231 @@
+/**
+ * The time index: finds the last change before a point in time, using wall clocks that may have been wrong.
+ *
+ * Each batch has two timestamps. **Cluster time** never jumps, but it stops while there is no leader, and runs slow by
+ * up to a few percent. The leader's **wall clock** is what users refer to, but it can be stepped, and the next leader
+ * has a different one.
+ *
+ * **Spans.** As long as both advance at the same rate, a single wall clock was in use and was not stepped. Where they
+ * diverge, a new span begins.
+ *
+ * **Which clocks were correct.** Real time passes at least as fast as cluster time. So if two spans are too close
+ * together by their wall clocks, one of the clocks was wrong. If they are too far apart, either the cluster was down in
+ * between, or one clock was wrong. The explanation with the fewest faults wins, where each wrongly set clock and each
+ * outage counts as one fault. A clock that was ahead for a few seconds is thus detected from what came before and after
+ * it. The times of a wrong span are derived from its neighbors.
+ *
+ * If several explanations are equally good and lead to different changes, all of those changes are returned.
+ */
+
+/** Simultaneous readings of the two clocks. */
+export interface ClockStamp {
+  /** 0 if unknown, as in the history written by older releases. */
+  readonly clusterMs: number;
+  readonly wallMs: number;
+}
+
+/** Clocks that differ by less than this are considered equal. */
+const CLOCK_TOLERANCE_MS = 5_000;
+/** The fraction by which cluster time may run slow: normally, and on an overloaded machine. */
+const USUAL_DRIFT = 0.02;
+const OVERLOAD_DRIFT = 0.1;
+/** Queries are assumed not to target a time within an outage shorter than this. */
+const OUTAGE_MIN_MS = 60_000;
+/** Where cluster time is unknown, a gap longer than this between two changes counts as an outage or a clock step. */
+const UNKNOWN_GAP_MAX_MS = 600_000;
+
+interface ClockSpan {
+  /** The span covers the timestamps from `first` to `end` - 1. */
+  readonly first: number;
+  end: number;
+  /** How far the span's wall clock is ahead of the steady time. */
+  readonly aheadMs: number;
+  /** How much the steady time may have fallen short up to this span. */
+  readonly slowMs: number;
+}
+
+/** The indexes of the spans whose clocks were correct. */
+type CorrectSpans = readonly number[];
+type SpanRelation = 'same clock' | 'stood still' | 'contradiction';
+
+export class TimeIndex {
+  readonly #spans: ClockSpan[] = [];
+  /**
+   * For each timestamp, the time elapsed since the first one. Within a span it is measured by the wall clock, which
+   * runs at the correct rate even if it is set wrong, and between spans by cluster time.
+   */
+  readonly #steadyMs: number[] = [];
+  /** For each span, the number of clock changes up to that span. */
+  readonly #changes: number[] = [];
+  readonly #relations = new Map<ClockSpan, Map<ClockSpan, SpanRelation>>();
+
+  /**
+   * @param stamps the timestamps of changes, in log order. Some may be omitted, but not near the time being searched
+   *   for
+   * @param others ascending timestamps from another clock: an archive's, or the client's. The last one is the newest,
+   *   and takes part in deciding which clocks were correct
+   */
+  constructor(
+    private readonly stamps: readonly ClockStamp[],
+    private readonly others: readonly ClockStamp[],
+  ) {
+    let before: ClockStamp | undefined;
+    let steadyMs = 0;
+    let slowMs = 0;
+    for (const [i, stamp] of [...stamps, ...others.slice(-1)].entries()) {
+      const clusterElapsedMs = before === undefined ? 0 : clusterTimeBetween(before, stamp);
+      const wallElapsedMs = stamp.wallMs - (before ?? stamp).wallMs;
+      const last = this.#spans.at(-1);
+      const isOther = i === stamps.length;
+      const moreMs = wallElapsedMs - clusterElapsedMs;
+      if (
+        last !== undefined &&
+        !isOther &&
+        moreMs >= -CLOCK_TOLERANCE_MS &&
+        moreMs <= CLOCK_TOLERANCE_MS + USUAL_DRIFT * clusterElapsedMs
+      ) {
+        steadyMs += wallElapsedMs;
+        last.end = i + 1;
+      } else {
+        steadyMs += clusterElapsedMs;
+        slowMs += before?.clusterMs === 0 ? UNKNOWN_GAP_MAX_MS : OVERLOAD_DRIFT * clusterElapsedMs;
+        const next = { first: i, end: i + 1, aheadMs: stamp.wallMs - steadyMs, slowMs };
+        const isChange = last === undefined || isOther || this.#relation(last, next) !== 'same clock';
+        this.#changes.push((this.#changes.at(-1) ?? 0) + Number(isChange));
+        this.#spans.push(next);
+      }
+      this.#steadyMs.push(steadyMs);
+      before = stamp;
+    }
+  }
+
+  /** The estimated times at which the changes were made. */
+  get timesMs(): readonly number[] {
+    return this.#timesBy(this.#explain().right, false);
+  }
+
+  /**
+   * Returns the index of the last change up to `atMs`, or several in ascending order if that is ambiguous. -1 means
+   * that the time precedes the first change.
+   */
+  changesAt(atMs: number): readonly number[] {
+    const { faults, right: correct } = this.#explain();
+    const explanations = [correct];
+    for (const [i, { first }] of this.#spans.entries()) {
+      if (correct.includes(i) || first === this.stamps.length) continue;
+      const rival = this.#explain(i);
+      if (rival.faults === faults) explanations.push(rival.right);
+    }
+    const last = this.#lastBy(correct, false, atMs);
+    if (this.#mayStandStill(last, atMs)) {
+      // Alternatively, the earlier clock was behind, or the later one was ahead.
+      const isBefore = (i: number): boolean => (this.#spans[i]?.first ?? 0) <= last;
+      explanations.push(correct.filter(isBefore));
+      explanations.push(correct.filter((i) => !isBefore(i)));
+    }
+    const found = explanations.flatMap((explanation) => [
+      this.#lastBy(explanation, false, atMs),
+      this.#lastBy(explanation, true, atMs),
+    ]);
+    return [...new Set(found)].sort((one, other) => one - other);
+  }
+
+  /** Finds the explanation with the fewest faults. If a span index is given, that span is assumed to be correct. */
+  #explain(requiredSpan = -1): { readonly faults: number; readonly right: CorrectSpans } {
+    const spans = this.#spans;
+    /** The number of faults if the spans `from` to `to` were all wrong. */
+    const wrong = (from: number, to: number): number => {
+      if (from > to) return 0;
+      if (requiredSpan >= from && requiredSpan <= to) return Number.POSITIVE_INFINITY;
+      return 1 + (this.#changes[to] ?? 0) - (this.#changes[from] ?? 0);
+    };
+    /** For each span, assuming that it was correct: the number of faults up to it, and the previous correct span. */
+    const explanations: { readonly faults: number; readonly before: number }[] = [];
+    for (const [i, span] of spans.entries()) {
+      let best = { faults: wrong(0, i - 1), before: -1 };
+      for (let before = 0; before < i; before += 1) {
+        const relation = this.#relation(spans[before] as ClockSpan, span);
+        if (relation === 'contradiction') continue;
+        const stoodStill = Number(relation === 'stood still');
+        const faults = (explanations[before]?.faults ?? 0) + wrong(before + 1, i - 1) + stoodStill;
+        if (faults < best.faults) best = { faults, before };
+      }
+      // Among equally good explanations, prefer the one in which the most changes have the correct time.
+      const changes = Math.min(span.end, this.stamps.length) - span.first;
+      explanations.push({ ...best, faults: best.faults - changes / (this.stamps.length + 1) });
+    }
+    const totals = explanations.map(({ faults }, i) => faults + wrong(i + 1, spans.length - 1));
+    const least = Math.min(...totals);
+    const correct: number[] = [];
+    for (let i = totals.lastIndexOf(least); i >= 0; i = explanations[i]?.before ?? -1) correct.unshift(i);
+    return { faults: Math.ceil(least), right: correct };
+  }
+
+  #lastBy(correct: CorrectSpans, isLate: boolean, atMs: number): number {
+    return this.#timesBy(correct, isLate).findLastIndex((ms) => ms <= atMs);
+  }
+
+  /**
+   * Returns when the changes were made, assuming that these clocks were correct. An outage next to a wrong span may
+   * have come before it (`isLate`) or after it.
+   */
+  #timesBy(correct: CorrectSpans, isLate: boolean): number[] {
+    return this.#spans.flatMap((span, i) => {
+      const before = this.#spans[correct.findLast((each) => each <= i) ?? correct[0] ?? i] ?? span;
+      const after = this.#spans[correct.find((each) => each >= i) ?? correct.at(-1) ?? i] ?? span;
+      const isShort =
+        after.aheadMs - before.aheadMs <= OUTAGE_MIN_MS || this.#relation(before, after) === 'same clock';
+      const { aheadMs } = isLate ? after : before;
+      const addMs = isShort ? (before.aheadMs + after.aheadMs) / 2 : aheadMs;
+      return this.#steadyMs
+        .slice(span.first, Math.min(span.end, this.stamps.length))
+        .map((ms) => Math.round(ms + addMs));
+    });
+  }
+
+  /** True if this time is so long after the change that, assuming correct clocks, the cluster must have been down. */
+  #mayStandStill(change: number, atMs: number): boolean {
+    const [stamp, next] = [this.stamps[change], this.stamps[change + 1]];
+    if (stamp === undefined || next === undefined || stamp.clusterMs === 0) return false;
+    const outageMs =
+      atMs - (this.timesMs[change] ?? 0) - clusterTimeBetween(stamp, next) * (1 + OVERLOAD_DRIFT);
+    return outageMs > OUTAGE_MIN_MS && (this.#stoodBefore(next)?.leastMs ?? 0) < outageMs;
+  }
+
+  #relation(earlier: ClockSpan, later: ClockSpan): SpanRelation {
+    const known = this.#relations.get(earlier) ?? new Map<ClockSpan, SpanRelation>();
+    this.#relations.set(earlier, known);
+    const relation = known.get(later) ?? this.#compare(earlier, later);
+    known.set(later, relation);
+    return relation;
+  }
+
+  #compare(earlier: ClockSpan, later: ClockSpan): SpanRelation {
+    const moreMs = later.aheadMs - earlier.aheadMs;
+    if (moreMs < -CLOCK_TOLERANCE_MS) return 'contradiction';
+    if (moreMs <= CLOCK_TOLERANCE_MS + later.slowMs - earlier.slowMs) return 'same clock';
+    const { mostMs } = this.#stoodBefore(this.stamps[later.first]) ?? { mostMs: moreMs };
+    return mostMs < moreMs / 2 ? 'contradiction' : 'stood still';
+  }
+
+  /**
+   * Returns how long the cluster was down before this change, according to the other clock, or null if that clock gives
+   * no information.
+   */
+  #stoodBefore(change: ClockStamp | undefined): { readonly leastMs: number; readonly mostMs: number } | null {
+    const next = this.others.findIndex(({ clusterMs }) => clusterMs >= (change?.clusterMs ?? 0));
+    if (next < 1) return null;
+    const [before = 0, ...after] = this.others
+      .slice(next - 1)
+      .map(({ clusterMs, wallMs }) => wallMs - clusterMs);
+    // While an archive is catching up, its times are too early.
+    return { leastMs: (after[0] ?? 0) - before, mostMs: Math.max(...after) - before };
+  }
+}
+
+/** Returns the cluster time elapsed between two timestamps. */
+function clusterTimeBetween(before: ClockStamp, after: ClockStamp): number {
+  const wallElapsedMs = after.wallMs - before.wallMs;
+  if (before.clusterMs === 0) return wallElapsedMs > UNKNOWN_GAP_MAX_MS ? 0 : Math.max(0, wallElapsedMs);
+  return Math.max(0, after.clusterMs - before.clusterMs);
+}

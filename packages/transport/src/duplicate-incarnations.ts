@@ -1,0 +1,119 @@
+/**
+ * Detects duplicate incarnations: two processes that run on copies of one data directory (S5). They vote under one
+ * identity, and neither knows what the other has promised.
+ *
+ * Rule: a process has one connection to this replica. If a second one arrives and both still respond, there are two
+ *   processes, and from then on the messages of both are ignored. Once one has been alone for a while, the leader
+ *   accepts its messages again, but only to notify it that its directory is lost: it returns with an empty one, and
+ *   learns everything from the others. A replica that does not lead eventually trusts the remaining process. It may
+ *   need its vote to elect a leader, and an operator could do no better.
+ * Why only the leader: for as long as the peer was ignored, a quorum continued without it. So at most a minority loses
+ *   its directories, even if all replicas were copied.
+ */
+import type { Identity, Incarnation, ReplicaId } from '@kvd/paxos';
+import { CLOSE } from '@kvd/socket';
+import type { InboundPeerConnection } from './inbound-peer-connection.js';
+
+/** Two processes that run as one replica, and the addresses that they advertise. */
+export interface DuplicateIncarnationReport {
+  readonly id: ReplicaId;
+  readonly addresses: readonly string[];
+}
+
+interface DuplicateIncarnation {
+  readonly id: ReplicaId;
+  readonly addresses: Set<string>;
+  /** When both were last seen at the same time. */
+  seenMs: number;
+  /** The connection of the remaining process, whose messages are ignored. */
+  muted: InboundPeerConnection | null;
+}
+
+export interface DuplicateDetectorHost {
+  /** How long one process must be alone: longer than a leader leads without a quorum. Both redial every second. */
+  readonly aloneMs: number;
+  /** Does this replica lead, with a responsive quorum? */
+  isLeading(): boolean;
+  /**
+   * Accepts messages on the connection again. If `isLost` is true, the contents of the peer's directory are considered
+   * lost.
+   */
+  readmit(inbound: InboundPeerConnection, peer: Identity, isLost: boolean): void;
+  log(level: 'error', event: string, about: string, fields: Readonly<Record<string, unknown>>): void;
+}
+
+/** After this multiple of aloneMs, a replica that does not lead trusts the remaining process. */
+const NON_LEADER_WAIT_FACTOR = 6;
+/** More incarnations than a cluster has replicas. The oldest are forgotten. */
+const KNOWN_MAX = 64;
+
+export class DuplicateIncarnationDetector {
+  private readonly known = new Map<Incarnation, DuplicateIncarnation>();
+  private readonly timers = new Set<NodeJS.Timeout>();
+
+  constructor(private readonly host: DuplicateDetectorHost) {}
+
+  /** Pairs of processes that were both connected recently, and those of which one remains and may not vote yet. */
+  get reports(): readonly DuplicateIncarnationReport[] {
+    const sinceMs = performance.now() - this.host.aloneMs;
+    return [...this.known.values()]
+      .filter(({ seenMs, muted }) => seenMs > sinceMs || (muted !== null && muted.isOpen && muted.isMuted))
+      .map(({ id, addresses }) => ({ id, addresses: [...addresses].sort() }));
+  }
+
+  /** Returns false if everything that arrives on the new connection is to be ignored. */
+  admit(inbound: InboundPeerConnection, peer: Identity): boolean {
+    const duplicate = this.known.get(peer.incarnation);
+    if (duplicate === undefined) return true;
+    duplicate.muted = inbound;
+    this.tryLater(inbound, peer, duplicate);
+    return false;
+  }
+
+  /** Closes the older of two connections, or both if each has its own process. */
+  async compare(peer: Identity, older: InboundPeerConnection, newer: InboundPeerConnection): Promise<void> {
+    const alive = await Promise.all([older.answers(), newer.answers()]);
+    if (alive.includes(false)) {
+      older.close(CLOSE.replaced, 'a newer connection of this replica took its place');
+      return;
+    }
+    const { replicaId: id, incarnation } = peer;
+    const duplicate = this.known.get(incarnation) ?? { id, addresses: new Set(), seenMs: 0, muted: null };
+    this.known.delete(incarnation);
+    this.known.set(incarnation, duplicate);
+    for (const [oldest] of this.known) if (this.known.size > KNOWN_MAX) this.known.delete(oldest);
+    duplicate.seenMs = performance.now();
+    for (const { theirs } of [older, newer]) if (theirs !== null) duplicate.addresses.add(theirs.address);
+    const reason = reasonOf(duplicate);
+    this.host.log('error', 'peer-twins', incarnation, {
+      peer: id,
+      addresses: [...duplicate.addresses],
+      reason,
+    });
+    for (const inbound of [older, newer]) inbound.close(CLOSE.twins, reason);
+  }
+
+  close(): void {
+    for (const timer of this.timers) clearTimeout(timer);
+  }
+
+  private tryLater(inbound: InboundPeerConnection, peer: Identity, duplicate: DuplicateIncarnation): void {
+    const { aloneMs } = this.host;
+    const timer = setTimeout(() => {
+      this.timers.delete(timer);
+      if (!inbound.isOpen) return;
+      const sinceMs = performance.now() - duplicate.seenMs;
+      const isLost = this.host.isLeading();
+      const isOver = sinceMs >= (isLost ? aloneMs : NON_LEADER_WAIT_FACTOR * aloneMs);
+      if (isOver && !isLost) this.known.delete(peer.incarnation);
+      if (isOver) this.host.readmit(inbound, peer, isLost);
+      // The process will redial. The reason explains why it has to wait.
+      else inbound.close(CLOSE.twins, reasonOf(duplicate));
+    }, aloneMs);
+    this.timers.add(timer);
+  }
+}
+
+function reasonOf({ id }: DuplicateIncarnation): string {
+  return `two processes run as replica ${id}, on copies of one data directory`;
+}

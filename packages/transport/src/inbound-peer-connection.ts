@@ -1,0 +1,225 @@
+/**
+ * An inbound connection: one that a peer has opened, and on which this replica receives. The first message is the
+ * peer's hello, which is answered with ours. All later ones go to the mesh. Only urgent messages are sent on it, since
+ * nothing else is in flight in that direction.
+ */
+import type { Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
+import type { Identity } from '@kvd/paxos';
+import { FOUNDING_BYTES_MAX, KvdError } from '@kvd/protocol';
+import { decodePeerHello, DIALLED_HEADER, encodePeerHello, LEVEL_HEADER } from '@kvd/replica';
+import type { WebSocket } from 'ws';
+import {
+  asBytes,
+  asRefusal,
+  type CheckedConnection,
+  CLOSE,
+  type CloseCode,
+  closeCodeOf,
+  closeReason,
+  remoteAddressOf,
+} from '@kvd/socket';
+import type { IncomingMessage } from 'node:http';
+import {
+  checkCertificate,
+  checkPeerHello,
+  numberIn,
+  type PeerHost,
+  type PeerHandshake,
+  type Refusal,
+} from './peer-rules.js';
+
+/** What an inbound connection needs from the mesh that it belongs to. */
+export interface InboundPeerConnectionHost extends PeerHost {
+  /** Checks a peer whose hello is valid. Returns why it is refused nevertheless, or null. */
+  admit(peer: Identity): Refusal | null;
+  onProven(socket: Duplex): void;
+  /** A replica of another cluster has dialed this replica as one of its members. */
+  onRival(theirs: PeerHandshake): void;
+  /** The handshake is done. */
+  onEstablished(inlet: InboundPeerConnection, peer: Identity, theirs: PeerHandshake): void;
+  /** @throws KvdError KVD_BAD_FRAME: the bytes are not valid */
+  onFrame(peer: Identity, bytes: Uint8Array): void;
+  /** Called once, even if there was no handshake. */
+  onClosed(inlet: InboundPeerConnection): void;
+}
+
+/** No more than this is buffered for a peer that does not read. */
+const AHEAD_BYTES_MAX = 1024 * 1024;
+/** A hello contains the founding list and little else. Unauthenticated peers can send no more than that. */
+const HELLO_BYTES_MAX = FOUNDING_BYTES_MAX + 1024;
+/** A peer's own connection is dead when nothing arrives for this long although data is in flight. */
+const DEAD_MS = 1_000;
+/** The timeout for the response to a ping. */
+const PING_TIMEOUT_MS = 1_000;
+
+export class InboundPeerConnection {
+  /** Null until the handshake is done. */
+  peer: Identity | null = null;
+  /** If true, everything that arrives is dropped. */
+  isMuted = false;
+  /** The hello of the peer. */
+  theirs: PeerHandshake | null = null;
+  private closing = false;
+  private readonly remoteAddress: string;
+  /** The highest cluster version that the peer supports. */
+  private readonly level: number;
+  /** The id that the peer has dialed, or 0 if unknown. */
+  private readonly dialled: number;
+  /** When isAlive() last found that more data had arrived. */
+  private seen: { readonly bytesRead: number | undefined; readonly atMs: number } = { bytesRead: 0, atMs: 0 };
+  private readonly checked: CheckedConnection;
+  private readonly deadline: NodeJS.Timeout;
+
+  constructor(
+    private readonly host: InboundPeerConnectionHost,
+    private readonly ws: WebSocket,
+    private readonly socket: Duplex,
+    request: IncomingMessage,
+  ) {
+    this.remoteAddress = remoteAddressOf(request);
+    this.level = numberIn(request.headers, LEVEL_HEADER);
+    this.dialled = numberIn(request.headers, DIALLED_HEADER);
+    this.checked = host.liveness.add(ws, socket, (reason) => {
+      this.log('warn', 'peer-silent', reason);
+      ws.terminate();
+    });
+    this.deadline = setTimeout(
+      () => this.refuse(CLOSE.handshakeTimeout, 'no hello in time'),
+      host.limits.handshakeMs,
+    );
+    this.boundHello();
+    ws.on('message', (data, isBinary) => this.onMessage(asBytes(data), isBinary));
+    ws.on('error', (error) => this.log('warn', 'peer-broken', error.message));
+    ws.on('close', () => {
+      clearTimeout(this.deadline);
+      this.checked.remove();
+      host.onClosed(this);
+    });
+  }
+
+  /** Returns false if the frame was dropped. */
+  sendAhead(bytes: Uint8Array): boolean {
+    if (!this.isOpen || this.ws.bufferedAmount > AHEAD_BYTES_MAX) return false;
+    this.ws.send(bytes);
+    return true;
+  }
+
+  /**
+   * Has anything arrived recently? If not, the peer's urgent messages would hide that its own connection is dead. Must
+   * be called for each such message.
+   */
+  isAlive(): boolean {
+    const nowMs = performance.now();
+    const { bytesRead } = this.socket as Partial<Socket>;
+    if (bytesRead !== this.seen.bytesRead) this.seen = { bytesRead, atMs: nowMs };
+    return nowMs - this.seen.atMs < DEAD_MS;
+  }
+
+  get isOpen(): boolean {
+    return !this.closing && this.ws.readyState === this.ws.OPEN;
+  }
+
+  /** Pings the other end to check whether a process still uses this connection. */
+  answers(): Promise<boolean> {
+    return new Promise((resolve) => {
+      const nonce = String(Math.random());
+      const end = (isAlive: boolean): void => {
+        clearTimeout(timer);
+        this.ws.off('pong', onPong).off('close', onClose);
+        resolve(isAlive);
+      };
+      const onPong = (data: Buffer): void => {
+        if (data.toString() === nonce) end(true);
+      };
+      const onClose = (): void => end(false);
+      const timer = setTimeout(onClose, PING_TIMEOUT_MS);
+      this.ws.on('pong', onPong).on('close', onClose);
+      if (this.isOpen) this.ws.ping(nonce);
+      else end(false);
+    });
+  }
+
+  /** True if part of a large message has arrived since the last call. */
+  isArriving(): boolean {
+    return this.checked.isMoving();
+  }
+
+  /** Checks the peer again after the cluster id or the cluster version has changed. */
+  recheck(): void {
+    const refusal = this.theirs === null ? null : checkPeerHello(this.host.hello(), this.theirs, null);
+    if (refusal !== null) this.refuse(refusal.code, refusal.reason);
+  }
+
+  close(code: CloseCode, reason: string): void {
+    this.closing = true;
+    clearTimeout(this.deadline);
+    this.ws.close(code, closeReason(reason));
+  }
+
+  /** Terminates the connection if more data than a hello arrives before the handshake. */
+  private boundHello(): void {
+    let length = 0;
+    const onData = (chunk: Buffer): void => {
+      length += chunk.length;
+      if (this.peer !== null) this.socket.off('data', onData);
+      else if (length > HELLO_BYTES_MAX) {
+        this.refuse(CLOSE.badFrame, 'more than a hello');
+        this.ws.terminate();
+      }
+    };
+    this.socket.on('data', onData);
+  }
+
+  private onMessage(bytes: Uint8Array, isBinary: boolean): void {
+    if (this.closing) return;
+    this.checked.heard();
+    try {
+      if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'a text message');
+      if (this.peer === null) this.onHello({ ...decodePeerHello(bytes), level: this.level, clusterLevel: 0 });
+      else if (!this.isMuted) this.host.onFrame(this.peer, bytes);
+    } catch (error) {
+      const bad = asRefusal(error);
+      this.refuse(closeCodeOf(bad), bad.message);
+    }
+  }
+
+  private onHello(theirs: PeerHandshake): void {
+    const ours = this.host.hello();
+    const peer = { replicaId: theirs.replicaId, incarnation: theirs.incarnation };
+    // Checked in this order because the later refusals reveal which cluster this is, and who its members are.
+    const isForOther = this.dialled !== 0 && this.dialled !== ours.replicaId;
+    const refusal =
+      checkCertificate(this.host.tls, this.socket, theirs) ??
+      checkPeerHello(ours, theirs, null) ??
+      (isForOther ? null : this.host.admit(peer));
+    if (refusal !== null && !(isForOther && refusal.code === CLOSE.wrongIdentity)) {
+      this.refuse(refusal.code, refusal.reason);
+      if (refusal.code === CLOSE.wrongCluster && this.dialled === ours.replicaId) this.host.onRival(theirs);
+      return;
+    }
+    if (isForOther) {
+      // The peer reached a different replica than it intended, possibly itself. It sees that in our hello, and closes.
+      // This connection must not replace one that it may already have.
+      this.ws.send(encodePeerHello(ours));
+      return;
+    }
+    clearTimeout(this.deadline);
+    this.theirs = theirs;
+    this.peer = peer;
+    this.ws.send(encodePeerHello(ours));
+    this.host.onProven(this.socket);
+    this.host.onEstablished(this, peer, theirs);
+  }
+
+  private refuse(code: CloseCode, reason: string): void {
+    if (this.closing) return;
+    this.log('error', 'peer-refused', reason);
+    this.close(code, reason);
+  }
+
+  private log(level: 'warn' | 'error', event: string, reason: string): void {
+    const peer = this.peer?.replicaId ?? 0;
+    this.host.log(level, event, `${peer} ${reason}`, { peer, remoteAddress: this.remoteAddress, reason });
+  }
+}

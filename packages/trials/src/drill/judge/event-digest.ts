@@ -1,0 +1,73 @@
+/**
+ * Event digests: compact records of the events that a watcher or a history reader saw, and a comparison that finds
+ * where two of them differ. Pure.
+ */
+import type { WatchEvent } from '@kvd/client';
+import { crc32 } from 'node:zlib';
+
+/** An event from any source. */
+export interface SeenEvent {
+  readonly type: 'put' | 'delete';
+  readonly key: string;
+  /** Empty for a deletion. */
+  readonly value: string;
+  readonly createRevision: number;
+  readonly modRevision: number;
+  readonly version: number;
+}
+
+/**
+ * Events in the order of their arrival. It keeps only the revision and a hash of each, because there may be
+ * millions.
+ */
+export class EventDigest {
+  readonly revisions: number[] = [];
+  readonly prints: number[] = [];
+
+  add({ type, key, value, createRevision, modRevision, version }: SeenEvent): void {
+    this.revisions.push(modRevision);
+    // A checksum is enough to detect differences, since the input is not adversarial.
+    this.prints.push(crc32(`${type} ${createRevision} ${version} ${key.length} ${key}${value}`));
+  }
+
+  /** The revision of the last event, or 0. */
+  get last(): number {
+    return this.revisions.at(-1) ?? 0;
+  }
+}
+
+/**
+ * Describes the first difference between `seen` and `history` up to revision `through`, or returns null if there is
+ * none. `describe` formats an event of the history as human-readable text.
+ */
+export function difference(
+  seen: EventDigest,
+  history: EventDigest,
+  through: number,
+  describe: (index: number) => string,
+): string | null {
+  for (let index = 0; ; index++) {
+    const expected = upTo(history.revisions[index], through);
+    const got = upTo(seen.revisions[index], through);
+    if (expected === undefined && got === undefined) return null;
+    const after = `after revision ${seen.revisions[index - 1] ?? 0}`;
+    if (got === undefined)
+      return `${after} it saw nothing more; the history goes on with ${describe(index)}, revision ${expected}`;
+    if (expected === undefined || got < expected)
+      return `${after} it saw an event of revision ${got}, which came before or never was`;
+    if (got > expected)
+      return `${after} it saw revision ${got} and missed ${describe(index)}, revision ${expected}`;
+    if (seen.prints[index] !== history.prints[index])
+      return `of revision ${got} it saw something else than ${describe(index)}`;
+  }
+}
+
+function upTo(revision: number | undefined, through: number): number | undefined {
+  return revision !== undefined && revision <= through ? revision : undefined;
+}
+
+/** Converts an event of a watch or of the history. */
+export function seen(event: WatchEvent): SeenEvent {
+  const { type, createRevision, modRevision, version } = event;
+  return { type, key: event.keyText(), value: event.text(), createRevision, modRevision, version };
+}
