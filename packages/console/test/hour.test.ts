@@ -1,14 +1,7 @@
 /** Tests what the page makes of the last hour of all replicas. */
 import { test } from 'tap';
-import {
-  curvesOf,
-  fullAt,
-  type PastProblem,
-  pastProblems,
-  percentile,
-  type ReplicaHour,
-  told,
-} from '../src/hour/hour.js';
+import { curvesOf, fullAt, percentile, type ReplicaHour } from '../src/hour/hour.js';
+import { type PastProblem, pastProblems, told } from '../src/hour/incidents.js';
 
 const HOUR_MS = 3_600_000;
 const NONE: ReplicaHour = {

@@ -1,6 +1,8 @@
 /** Tests what the page makes of the steps of replicas: the board, the way of a request, and traces. */
 import { test } from 'tap';
-import { applyLine, Board, electionStory, furthest } from '../src/protocol/board.js';
+import { Board, furthest } from '../src/protocol/board.js';
+import { electionStory } from '../src/protocol/election-text.js';
+import { applyLine } from '../src/protocol/slot-lines.js';
 import type { Step } from '../src/protocol/step.js';
 import { isOver, traceRequest } from '../src/protocol/request-trace.js';
 import { boardAt, readTrace } from '../src/protocol/trace.js';

@@ -7,7 +7,7 @@ import { WebSocket } from 'ws';
 import { kvctlBin, runProgram, startCluster } from '../../../test/support/cluster.js';
 import { until } from '../../../test/support/kvd-process.js';
 import { freePorts } from '../../../test/support/ports.js';
-import { parseExactJson } from '../src/server/json-messages.js';
+import { parseExactJson } from '../src/server/lossless-json.js';
 
 /** A WebSocket, and what it has received and not read yet. */
 class Talk {

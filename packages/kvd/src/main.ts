@@ -8,13 +8,8 @@ import { EXIT, type ExitCode, StartError } from './exit-codes.js';
 import { createLog, type DaemonLog } from './log/log.js';
 import { type KvdOptions, parseCommandLine } from './options/options.js';
 import { requireReplicaPlatform } from './platform.js';
-import {
-  buildVersion,
-  exitOnFault,
-  growHeapFreely,
-  startWhenUnlocked,
-  STOP_DEADLINE_MS,
-} from './process-setup.js';
+import { buildVersion, exitOnFault, growHeapFreely, STOP_DEADLINE_MS } from './process-setup.js';
+import { startWhenUnlocked } from './start-daemon.js';
 import { EphemeralData } from './storage/ephemeral-data.js';
 
 /** Prints one line on stderr and exits. */

@@ -1,12 +1,8 @@
 /** Setup shared by every process that runs a replica, whether standalone or embedded. */
 import { readFileSync } from 'node:fs';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
-import { DirectoryError } from '@kvd/store';
-import { type Daemon, type DaemonPorts, startDaemon } from './daemon.js';
-import { EXIT, type StartError } from './exit-codes.js';
+import { EXIT } from './exit-codes.js';
 import type { DaemonLog } from './log/log.js';
-import type { KvdOptions } from './options/options.js';
 
 /** A shutdown that takes longer is aborted. The log is synced, so no acknowledged write is lost. */
 export const STOP_DEADLINE_MS = 4_800;
@@ -38,27 +34,4 @@ export function exitOnFault(log: DaemonLog): void {
   };
   process.on('uncaughtException', onFault);
   process.on('unhandledRejection', onFault);
-}
-
-// Starts a daemon whose data directory may still be locked briefly by another process.
-
-/** A replica that is shutting down may still hold the directory lock, and releases it within this time. */
-const LOCKED_MS_MAX = STOP_DEADLINE_MS + 1_200;
-/** The initial and the maximum backoff between attempts, each of which costs some CPU time. */
-const PAUSE_MS = 50;
-const PAUSE_MS_MAX = 500;
-
-/** @throws StartError, including when the directory stays locked */
-export async function startWhenUnlocked(options: KvdOptions, ports: DaemonPorts): Promise<Daemon> {
-  const deadlineMs = performance.now() + LOCKED_MS_MAX;
-  for (let pauseMs = PAUSE_MS; ; pauseMs = Math.min(pauseMs * 2, PAUSE_MS_MAX)) {
-    try {
-      return await startDaemon(options, ports);
-    } catch (error) {
-      const { cause } = error as StartError;
-      const isLocked = cause instanceof DirectoryError && cause.kind === 'locked';
-      if (!isLocked || performance.now() > deadlineMs) throw error;
-      await sleep(pauseMs);
-    }
-  }
 }

@@ -3,7 +3,8 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { type AddressInfo, connect } from 'node:net';
 import { test } from 'tap';
-import { ConcurrencyGate, readBody } from '../src/http/body.js';
+import { readBody } from '../src/http/body.js';
+import { ConcurrencyGate } from '../src/http/concurrency-gate.js';
 import { exceptionResponse, jsonResponse, sendResponse } from '../src/http/respond.js';
 import { call } from './http-call.js';
 

@@ -7,7 +7,8 @@ import { pino } from 'pino';
 import { test, type Test } from 'tap';
 import { freePorts } from '../../../test/support/ports.js';
 import { type Daemon, type DaemonPorts, startDaemon } from '../src/daemon.js';
-import { findCluster, RivalClusterDetector } from '../src/network/joining.js';
+import { findCluster } from '../src/network/joining.js';
+import { RivalClusterDetector } from '../src/network/accidental-cluster.js';
 import { FakeReplica } from './fake-replica.js';
 import { optionsFrom, ports, untilReady } from './daemons.js';
 

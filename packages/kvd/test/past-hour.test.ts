@@ -1,6 +1,7 @@
 /** What a replica remembers of the last hour, and of what went wrong. */
 import { test } from 'tap';
-import { PastHour, PastProblems, type ProblemSnapshot } from '../src/live/past-hour.js';
+import { PastHour } from '../src/live/past-hour.js';
+import { PastProblems, type ProblemSnapshot } from '../src/live/incident-history.js';
 import { HourStats } from '../src/metrics/hour.js';
 import type { RequestCounts } from '../src/metrics/request-meter.js';
 

@@ -1,7 +1,7 @@
 /** Replicas that know no member but a witness, and how it shows them the way to the others. */
 import type { Configuration, ConfigurationAt, Identity, Member, ReplicaId, Slot } from '@kvd/paxos';
 import { test } from 'tap';
-import { referralFor, referralIn } from '../src/membership/witness-guard.js';
+import { referralFor, referralIn } from '../src/membership/referrals.js';
 import { Neighbors } from '../src/peers/neighbors.js';
 import type { Report } from '../src/wire/peer-codec.js';
 import type { MembershipHost } from '../src/membership/progress-tracker.js';

@@ -17,8 +17,9 @@ import {
   readableIn,
   readableRanges,
 } from '../state/session.js';
-import { type FolderSide, followChanges, WATCHES_MAX, onChanges } from './entry.js';
-import { FolderList, FolderRows, type FolderRowsProps } from './folder-rows.js';
+import { type FolderSide, followChanges, WATCHES_MAX, onChanges } from './watch-prefix.js';
+import { FolderRows, type FolderRowsProps } from './folder-rows.js';
+import { FolderList } from './folder-listing.js';
 import { HistoryView } from './history-view.js';
 import { KeyView } from './key-view.js';
 import { SearchView } from './search-view.js';

@@ -14,7 +14,7 @@ import { askedId, replicas } from '../state/cluster.js';
 import { hrefOf, hrefOfKey } from '../state/route.js';
 import { mayWrite } from '../state/session.js';
 import { Difference, NoteFields } from './edit-form.js';
-import type { FolderSide } from './entry.js';
+import type { FolderSide } from './watch-prefix.js';
 import {
   type Action,
   actionOf,

@@ -9,7 +9,8 @@ import { count, plural, bytes as size } from '../parts/format.js';
 import { setting, useAsyncTask } from '../parts/hooks.js';
 import { mayWrite } from '../state/session.js';
 import { draftOf, EditForm } from './edit-form.js';
-import { type Entry, onChanges, readEntry } from './entry.js';
+import { type Entry, readEntry } from './entry.js';
+import { onChanges } from './watch-prefix.js';
 import { HistoryList } from './history-view.js';
 import { readJson } from './json-text.js';
 

@@ -8,7 +8,7 @@ import { Button, Field, Form, Help, Problem, SideTitle } from '../parts/basics.j
 import { count, plural } from '../parts/format.js';
 import { useAsyncTask } from '../parts/hooks.js';
 import { go, hrefOfKey } from '../state/route.js';
-import type { FolderSide } from './entry.js';
+import type { FolderSide } from './watch-prefix.js';
 
 interface Hit {
   readonly key: Bytes;

@@ -9,15 +9,8 @@ import { setting, useUntilAborted } from '../parts/hooks.js';
 import { theme } from '../parts/theme.js';
 import { whileVisible } from '../parts/visible.js';
 import { members, sleep } from '../state/cluster.js';
-import {
-  type Curve,
-  curvesOf,
-  fullAt,
-  type PastProblem,
-  pastProblems,
-  type ReplicaHour,
-  told,
-} from './hour.js';
+import { type Curve, curvesOf, fullAt, type ReplicaHour } from './hour.js';
+import { type PastProblem, pastProblems, told } from './incidents.js';
 
 const REFRESH_MS = 15_000;
 const SHOWN = 8;

@@ -11,14 +11,15 @@ import {
   type Board,
   type Column,
   type ElectionColumn,
-  electionStory,
   furthest,
   isKeepAlive,
   type Row,
   type SlotColumn,
 } from './board.js';
+import { electionStory } from './election-text.js';
 import { directionOf } from './player.js';
-import { STAGE_HELP, STAGE_WORDS, STAGES, valueWord } from './step.js';
+import { STAGES } from './step.js';
+import { STAGE_HELP, STAGE_WORDS, valueWord } from './step-text.js';
 
 export interface BoardViewProps {
   readonly board: Board;

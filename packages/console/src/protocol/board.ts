@@ -3,8 +3,8 @@
  * election, recording what each replica did there. The live view and the trace player share this model. Steps arrive in
  * causal order, but some may be missing.
  */
-import { clock, shortTime } from '../parts/format.js';
-import { commandWord, KEEP_ALIVE_LABELS, type Stage, STAGES, type Step } from './step.js';
+import { type Stage, STAGES, type Step } from './step.js';
+import { commandWord, KEEP_ALIVE_LABELS } from './step-text.js';
 
 /** The time at which a replica reached each stage of a slot, in ms. */
 export type Cell = Partial<Record<Stage, number>>;
@@ -227,71 +227,4 @@ export function furthest(cell: Cell | undefined): Stage | null {
   if (cell !== undefined && cell.durable === undefined && STAGES.some((stage) => cell[stage] !== undefined))
     return 'accepted';
   return STAGES.findLast((stage) => cell?.[stage] !== undefined) ?? null;
-}
-
-// Describes the course of an election in sentences. Pure function.
-
-/**
- * `voters` is the number of voting replicas; the board may show others too. `leader` is the current leader, if known.
- */
-export function electionStory(
-  { candidate, at, wonAt, phase, promises }: ElectionColumn,
-  voters: number,
-  leader = 0,
-): string {
-  const others = [...promises.keys()].filter((id) => id !== candidate).sort((a, b) => a - b);
-  // The candidate won, so it had more promises than were observed. Replicas lose their reported steps when they
-  // restart.
-  const promised =
-    wonAt !== null && others.length + 1 <= voters / 2
-      ? 'A majority promised to follow; who they were is not known any more.'
-      : others.length === 0
-        ? 'No promise of another replica is known.'
-        : `${others.length === 1 ? 'Replica' : 'Replicas'} ${others.join(' and ')} promised to follow. With its own promise that is ${others.length + 1} of ${voters}.`;
-  if (wonAt !== null)
-    return `${promised} It leads since ${clock(wonAt)}: the election took ${shortTime(wonAt - at)}.`;
-  if (leader === candidate) return `${promised} It leads now, perhaps by a later attempt.`;
-  return phase === 'lost' || leader !== 0
-    ? `${promised} It gave way: another one had the promises that it takes to lead.`
-    : `${promised} It has not won yet: that takes the promises of ${Math.floor(voters / 2) + 1} of ${voters}.`;
-}
-
-export interface SlotLine {
-  readonly slot: number;
-  /** Null if the replica does not know the ballot. */
-  readonly ballot: string | null;
-  readonly value: 'batch' | 'configuration' | 'noop';
-  readonly commands: readonly { readonly kind: string; readonly key?: string }[];
-  readonly bytes: number;
-  readonly revision: number;
-  readonly replicas: readonly (Readonly<Record<string, number | null>> & { readonly id: number })[];
-}
-
-/** Adds a line of `GET /v1/slots` to the board. Its times have already been converted to one clock. */
-export function applyLine(
-  board: Board,
-  { slot, ballot: known, value, commands, bytes, revision, replicas }: SlotLine,
-): void {
-  const ballot = known ?? '';
-  const first = Math.min(
-    ...replicas.flatMap((replica) => STAGES.map((stage) => replica[stage] ?? Number.POSITIVE_INFINITY)),
-  );
-  const leader = replicas.find(({ proposed }) => typeof proposed === 'number');
-  const at = leader?.['proposed'] ?? first;
-  if (!Number.isFinite(at)) return;
-  if (!board.slot(slot)?.leader) {
-    const requests = commands.slice(0, 5).map(({ kind, key }, i) => {
-      const request = `slot ${slot}: ${i}`;
-      board.apply({ type: 'received', at: 0, request, kind, key: key ?? null });
-      return request;
-    });
-    const what = { slot, ballot, value, commands: commands.length, bytes, requests };
-    board.apply({ type: 'proposed', at, replica: leader?.id ?? 0, ...what });
-  }
-  for (const each of replicas) {
-    const stages = STAGES.flatMap((stage) => (typeof each[stage] === 'number' ? [[stage, each[stage]]] : []));
-    if (stages.length > 0) board.remember(slot, each.id, Object.fromEntries(stages) as Cell);
-  }
-  const column = board.slot(slot);
-  if (column !== undefined) column.revision ??= revision;
 }

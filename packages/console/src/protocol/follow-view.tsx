@@ -6,7 +6,8 @@ import { shortTime } from '../parts/format.js';
 import { Arrows, LaneNames } from '../parts/lanes.js';
 import { onSteps } from '../state/live-steps.js';
 import { PlayerButtons, usePlayer } from './player.js';
-import { stepSentence, type Step } from './step.js';
+import type { Step } from './step.js';
+import { stepSentence } from './step-text.js';
 import { startsClientRequest, isOver, type Scene, traceRequest } from './request-trace.js';
 
 const SCENE_MS = 1_100;

@@ -6,7 +6,8 @@ import { allLines } from '../api/streams.js';
 import { connection, replicas } from '../state/cluster.js';
 import { onSteps, pastElections } from '../state/live-steps.js';
 import { isAdmin } from '../state/session.js';
-import { applyLine, Board, type SlotLine } from './board.js';
+import { Board } from './board.js';
+import { applyLine, type SlotLine } from './slot-lines.js';
 import type { Step } from './step.js';
 
 export const board = new Board();

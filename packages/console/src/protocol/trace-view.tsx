@@ -8,7 +8,7 @@ import { clock } from '../parts/format.js';
 import { BoardView } from './board-view.js';
 import { SequenceDiagram } from './sequence-diagram.js';
 import { PlayerButtons, usePlayer } from './player.js';
-import { stepSentence } from './step.js';
+import { stepSentence } from './step-text.js';
 import { boardAt, type Trace } from './trace.js';
 
 const STEP_MS = 350;

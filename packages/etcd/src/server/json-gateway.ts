@@ -7,7 +7,7 @@ import { createServer, type IncomingMessage, type Server, ServerResponse } from 
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { KvdError } from '@kvd/protocol';
-import { type WebSocket, WebSocketServer } from 'ws';
+import { WebSocketServer } from 'ws';
 import { fromJson, toJson } from '../codec/message-json.js';
 import type { Caller } from '../ports.js';
 import type { StreamMethod, UnaryMethod } from '../services/method.js';
@@ -26,6 +26,7 @@ import { UNAUTHENTICATED_BYTES_MAX } from './grpc-calls.js';
 import { GrowableBuffer } from './growable-buffer.js';
 import { healthEndpointResponse } from './health-endpoints.js';
 import type { UploadBudget } from './uploads.js';
+import { serveWebSocketStream } from './websocket-calls.js';
 
 /**
  * How long a client may take to send a request or stay idle, and how often that is checked. Load balancers keep idle
@@ -271,36 +272,4 @@ function serveHttpStream(
   response.once('close', () => conversation.onClosed?.());
   for (const request of requests) conversation.onMessage(request);
   conversation.onEnd?.();
-}
-
-/* Serves a streaming call over a WebSocket: each request and each response is a JSON text message. */
-
-/** Backpressure: while more than this is unread, the server stops reading from the client. */
-const UNREAD_BYTES_MAX = 1024 * 1024;
-
-function serveWebSocketStream(socket: WebSocket, method: StreamMethod, caller: Caller): void {
-  const end = (error: StatusError | null): void => {
-    if (error !== null) socket.send(streamError(error));
-    socket.close();
-  };
-  const onSent = (): void => {
-    if (socket.isPaused && socket.bufferedAmount <= UNREAD_BYTES_MAX / 2) socket.resume();
-  };
-  const conversation = method.open(caller, {
-    bufferedBytes: () => socket.bufferedAmount,
-    send: (answer) => socket.send(streamResponse(method, answer), onSent),
-    end,
-  });
-  socket.on('message', (data: Buffer) => {
-    try {
-      for (const message of messagesIn(data.toString()))
-        conversation.onMessage(fromJson(method.request, message));
-    } catch (error) {
-      end(asStatus(error, caller.token));
-    }
-    if (socket.bufferedAmount > UNREAD_BYTES_MAX) socket.pause();
-  });
-  // The socket then closes by itself.
-  socket.on('error', () => undefined);
-  socket.once('close', () => conversation.onClosed?.());
 }

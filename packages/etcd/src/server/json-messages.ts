@@ -3,6 +3,7 @@ import { REQUEST_BYTES_MAX } from '@kvd/protocol';
 import { toJson } from '../codec/message-json.js';
 import type { StreamMethod } from '../services/method.js';
 import { CODE, StatusError } from '../services/status.js';
+import { parseExactJson } from './lossless-json.js';
 
 /** Base64 takes a third more. */
 export const JSON_BYTES_MAX = Math.ceil((REQUEST_BYTES_MAX * 4) / 3) + 64 * 1024;
@@ -64,41 +65,4 @@ function parseLine(line: string): unknown {
   } catch (error) {
     throw new StatusError(CODE.invalidArgument, `a line of the body is not JSON: ${String(error)}`);
   }
-}
-
-/* A lossless JSON parser. Integers that JavaScript would round become bigints, because protobuf integers have 64 bits. */
-
-/** Finds numbers that may be too long. Most texts have none, and go to JSON.parse() as they are. */
-const LONG_NUMBER = /[\s:[,]-?\d{16}/;
-const TEXTS_AND_NUMBERS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/gs;
-/** No field has more digits, and converting a million of them takes seconds. */
-const LONG_INTEGER = /^-?[1-9]\d{15,19}$/;
-/** Marks a number that was quoted as a string to get it through `JSON.parse()`. */
-const MARK = String.raw`\u0000`;
-const MARKED = /^\0-?\d{1,20}$/;
-
-/** @throws SyntaxError */
-export function parseExactJson(text: string): unknown {
-  // Parsed first in any case: on a string that is never closed, TEXTS_AND_NUMBERS takes quadratic time.
-  const json: unknown = JSON.parse(text);
-  if (!LONG_NUMBER.test(text)) return json;
-  const marked = text.replace(TEXTS_AND_NUMBERS, (each) =>
-    LONG_INTEGER.test(each) ? `"${MARK}${each}"` : each,
-  );
-  return withBigints(JSON.parse(marked));
-}
-
-/** Replaces the marked texts in place. A reviver of JSON.parse() would overflow the stack on deep JSON, and is slower. */
-function withBigints(json: unknown): unknown {
-  const root = [json];
-  const containers: object[] = [root];
-  while (containers.length > 0) {
-    const container = containers.pop() as Record<string | number, unknown>;
-    for (const name of Array.isArray(container) ? container.keys() : Object.keys(container)) {
-      const value = container[name];
-      if (typeof value === 'object' && value !== null) containers.push(value);
-      else if (typeof value === 'string' && MARKED.test(value)) container[name] = BigInt(value.slice(1));
-    }
-  }
-  return root[0];
 }

@@ -9,13 +9,8 @@ import { EXIT, type ExitCode, StartError } from '../exit-codes.js';
 import { createLog } from '../log/log.js';
 import { NO_ADDRESS } from '../options/addresses.js';
 import { requireReplicaPlatform } from '../platform.js';
-import {
-  buildVersion,
-  exitOnFault,
-  growHeapFreely,
-  startWhenUnlocked,
-  STOP_DEADLINE_MS,
-} from '../process-setup.js';
+import { buildVersion, exitOnFault, growHeapFreely, STOP_DEADLINE_MS } from '../process-setup.js';
+import { startWhenUnlocked } from '../start-daemon.js';
 import { EphemeralData } from '../storage/ephemeral-data.js';
 import { flagsToCamelCase, readGivenOptions } from './given-options.js';
 import type { FromReplica, GivenOptions, ToReplica } from './messages.js';

@@ -12,7 +12,7 @@ import { type OriginRules, enforceOriginCheck } from '../http/origin-check.js';
 import { bindPort } from '../http/bind-port.js';
 import { refuse } from '../http/refuse.js';
 import { SocketBytes } from '../metrics/socket-bytes.js';
-import { DirectorySize } from '../live/load-meter.js';
+import { DirectorySize } from '../live/directory-size.js';
 import type { Connections } from '../network/connections.js';
 import type { HostPort } from '../options/addresses.js';
 import type { EtcdOptions } from '../options/options.js';

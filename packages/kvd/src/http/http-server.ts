@@ -22,7 +22,7 @@ import type { Certificates } from '../tls/certificates.js';
 import type { Pems } from '../tls/credentials.js';
 import { TlsPort } from '../tls/tls-port.js';
 import { type OriginRules, enforceOriginCheck, whyNoWebSocket } from './origin-check.js';
-import { ConcurrencyGate } from './body.js';
+import { ConcurrencyGate } from './concurrency-gate.js';
 import { allFinished, Exchange, RequestPipeline } from './request-pipeline.js';
 import { badHttp, type Refusal, refuse, refusePlain } from './refuse.js';
 import { exceptionResponse, sendResponse } from './respond.js';

@@ -5,19 +5,14 @@ import {
   ERRORS,
   KEY_BYTES_MAX,
   KvdError,
-  parseOperationId,
-  parseTxnBody,
   prefixEnd,
-  readTxnJson,
-  refuseAt,
-  REQUEST_BYTES_MAX,
   resultJson,
   type Revision,
   type TxnOperation,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
 import { type Call, expectResponse } from './call.js';
-import { type Mutation, readMutation, sendIdempotent, type Success } from './mutations.js';
+import { type Mutation, readMutation, type Success } from './mutations.js';
 import { bad, idempotencyKeyOf, percentDecode, type Query } from './query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from './respond.js';
 import { scanOf } from './scan-routes.js';
@@ -160,27 +155,4 @@ function conditionalResponse(
   if (result.succeeded) return jsonResponse(200, toJson(result));
   const why = condition === 0 ? 'the key exists' : `the key was not last changed by revision ${condition}`;
   return httpErrorResponse('KVD_CONDITION_FALSE', why);
-}
-
-// POST /v1/txn runs a transaction written in JSON. POST /v1/outcome reports the outcome of an earlier request. See
-// docs/TRANSACTIONS.md and docs/ERRORS.md.
-
-/** The JSON is larger than the encoded request, which has its own limit. */
-const TXN_BODY_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
-
-export async function postTxn(call: Call): Promise<HttpResponse> {
-  const mutate = readMutation(call);
-  const parts = readTxnJson(await call.json(TXN_BODY_BYTES_MAX, parseTxnBody));
-  return mutate({ type: 'txn', ...parts });
-}
-
-export async function postOutcome(call: Call): Promise<HttpResponse> {
-  const fields = await call.fields();
-  const idempotencyKey = fields.hasBytes('idempotencyKey') ? fields.bytes('idempotencyKey') : null;
-  const operation = idempotencyKey ?? fields.take('operation');
-  fields.end('operation or idempotencyKey');
-  if (idempotencyKey !== null) return sendIdempotent(call, { type: 'keyed-outcome', idempotencyKey });
-  const id = typeof operation === 'string' ? parseOperationId(operation) : null;
-  if (id === null) refuseAt('operation', 'must be SESSION.NUMBER, or there must be an idempotencyKey');
-  return sendIdempotent(call, { type: 'outcome', ...id });
 }

@@ -25,7 +25,7 @@ import {
 import { type Call, expectResponse } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import { readMutation, type Success } from './mutations.js';
-import { revisionAt } from './history-routes.js';
+import { revisionAt } from './point-in-time.js';
 import { bad, idempotencyKeyOf, type KeyRange } from './query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse, OK } from './respond.js';
 import { firstPage, followPages, scanOf } from './scan-routes.js';

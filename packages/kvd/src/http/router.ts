@@ -40,10 +40,13 @@ import {
 import { members } from './member-routes.js';
 import { getAuth, postAuth } from './auth-routes.js';
 import { Call } from './call.js';
-import { folders, scan } from './scan-routes.js';
-import { findRevisions, history, postCompact } from './history-routes.js';
+import { scan } from './scan-routes.js';
+import { folders } from './folder-routes.js';
+import { history, postCompact } from './history-routes.js';
+import { findRevisions } from './point-in-time.js';
 import { appendEntry, listJournals, readEntries } from './journal-routes.js';
-import { deleteKey, deletePrefix, getKey, postOutcome, postTxn, putKey } from './kv-routes.js';
+import { deleteKey, deletePrefix, getKey, putKey } from './kv-routes.js';
+import { postOutcome, postTxn } from './txn-routes.js';
 import { grantLease, keepLeaseAlive, listLeases, revokeLease, showLease } from './lease-routes.js';
 import type { LiveStreams } from './live-routes.js';
 import type { LocalRoutes } from './local-routes.js';

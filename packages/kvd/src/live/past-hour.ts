@@ -4,6 +4,7 @@ import type { Clock } from '../clock.js';
 import { HourStats, type HourJson, type HourRow, type HourSources, ROWS } from '../metrics/hour.js';
 import { ScatterGather } from './scatter-gather.js';
 import type { Leadership } from './work-recorder.js';
+import { type PastProblem, PastProblems } from './incident-history.js';
 
 interface PastHourSources extends HourSources {
   readonly replica: Pick<ReplicaApi, 'status' | 'tellOwner' | 'slowMs'>;
@@ -110,88 +111,4 @@ export class PastHour {
 
 function silentIn({ id: self, members }: ReplicaStatus): readonly number[] {
   return members.filter(({ id, connected }) => id !== self && !connected).map(({ id }) => id);
-}
-
-// The incident history as this replica observed it, for diagnosis after the fact.
-
-export interface PastProblem {
-  /** `new-leader`: leadership was transferred from one replica to another without an outage. */
-  readonly what: 'no-leader' | 'new-leader' | 'silent' | 'full-disk' | 'slow-disk' | 'started';
-  /** The affected replica, or 0 for the whole cluster. */
-  readonly replica: number;
-  readonly at: number;
-  /** When it ended, or null if it is ongoing. */
-  until: number | null;
-  /** The leader afterward, and why it campaigned, if this replica knows. */
-  leader?: number;
-  why?: string;
-}
-
-/** The problems at this moment. */
-export interface ProblemSnapshot {
-  readonly leader: number;
-  readonly why: string;
-  readonly silent: readonly number[];
-  readonly hasFullDisk: boolean;
-  readonly hasSlowDisk: boolean;
-}
-
-const PROBLEMS_MAX = 200;
-/** A problem that recurs within this time counts as the same incident. */
-const MERGE_MS = 5_000;
-/** A grace period after startup, during which the replica has not yet connected to the others. */
-const START_MS = 5_000;
-
-export class PastProblems {
-  #all: PastProblem[] = [];
-  readonly #self: number;
-  readonly #startedMs: number;
-  /** The leader at the last sample, or 0 if none was known. */
-  #leader = 0;
-
-  constructor(self: number, startedMs: number) {
-    this.#self = self;
-    this.#startedMs = startedMs;
-    this.#all.push({ what: 'started', replica: self, at: startedMs, until: startedMs });
-  }
-
-  get json(): readonly PastProblem[] {
-    return this.#all;
-  }
-
-  look(current: ProblemSnapshot, nowMs: number): void {
-    if (nowMs - this.#startedMs < START_MS) return;
-    const { leader, why } = current;
-    if (leader !== 0 && this.#leader !== 0 && leader !== this.#leader)
-      this.#add({ what: 'new-leader', replica: leader, at: nowMs, until: nowMs, why });
-    this.#leader = leader;
-    const open = [
-      ...(current.leader === 0 ? [['no-leader', 0] as const] : []),
-      ...current.silent.map((id) => ['silent', id] as const),
-      ...(current.hasFullDisk ? [['full-disk', this.#self] as const] : []),
-      ...(current.hasSlowDisk ? [['slow-disk', this.#self] as const] : []),
-    ];
-    for (const [what, replica] of open) {
-      const known = this.#all.findLast((each) => each.what === what && each.replica === replica);
-      if (
-        known !== undefined &&
-        (known.until === null || (what !== 'no-leader' && nowMs - known.until < MERGE_MS))
-      )
-        known.until = null;
-      else this.#add({ what, replica, at: nowMs, until: null });
-    }
-    for (const problem of this.#all) {
-      if (problem.until !== null) continue;
-      if (open.some(([what, replica]) => what === problem.what && replica === problem.replica)) continue;
-      problem.until = nowMs;
-      if (problem.what === 'no-leader') {
-        problem.leader = leader;
-        problem.why = why;
-      }
-    }
-  }
-
-  #add(problem: PastProblem): void {
-    this.#all = [...this.#all.slice(1 - PROBLEMS_MAX), problem];
-  }
 }

@@ -3,7 +3,7 @@ import type { Repair } from '@kvd/store';
 import { existsSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { DirectorySize } from '../live/load-meter.js';
+import { DirectorySize } from '../live/directory-size.js';
 
 export interface DiskSpace {
   /** Null if the file system does not report it. */

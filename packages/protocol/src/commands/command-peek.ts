@@ -2,17 +2,14 @@
 import { PRINCIPAL_BYTES_MAX, REASON_BYTES_MAX } from '../limits.js';
 import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import {
-  checkLength,
   type CommandType,
   readCommandWithToken,
   readInner,
   readType,
   typeOfNumber,
 } from './command-codec.js';
-import { readIdempotencyKey, readOrigin, writeOrigin } from './command-fields.js';
+import { readIdempotencyKey } from './command-fields.js';
 import type { Command, SessionId } from './commands.js';
-import type { Origin } from './base-types.js';
-import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 
 /** First byte of a MessagePack array of up to 15 values; the low bits are their number. */
 const FIXARRAY = 0x90;
@@ -96,32 +93,4 @@ function readInnerOf(name: Command['type'], reader: MsgpackReader): Uint8Array {
   reader.readStr('principal', PRINCIPAL_BYTES_MAX);
   reader.readStr('reason', REASON_BYTES_MAX);
   return readInner(reader, ['noted', 'keyed', 'asked']);
-}
-
-// Replaces the origin in an encoded command and leaves all other bytes unchanged. This lets a client validate and
-// encode a transaction when it is called, and assign its sequence number when it is sent.
-
-/** Longest form of the three numbers. */
-export const ORIGIN_BYTES_MAX = 27;
-
-const writer = new MsgpackWriter();
-
-/**
- * @throws KvdError KVD_TOO_LARGE: with this origin the command exceeds REQUEST_BYTES_MAX
- * @throws Error The command has no origin, which is a bug of the caller
- */
-export function withOrigin(command: Uint8Array, origin: Origin): Uint8Array {
-  const reader = new MsgpackReader(command, 'request');
-  if (readType(reader).twice !== 'session') throw new Error('a command that has no origin');
-  const headBytes = reader.offset;
-  readOrigin(reader);
-  writer.begin(ORIGIN_BYTES_MAX);
-  writeOrigin(writer, origin);
-  const bytes = Buffer.concat([
-    command.subarray(0, headBytes),
-    writer.finish(),
-    command.subarray(reader.offset),
-  ]);
-  checkLength(bytes.length);
-  return bytes;
 }

@@ -7,7 +7,7 @@
  */
 import { encodeCommand } from '../commands/command-codec.js';
 import type { Origin, SessionId } from '../commands/commands.js';
-import { withOrigin } from '../commands/command-peek.js';
+import { withOrigin } from '../commands/replace-origin.js';
 import { type ErrorCode, ERRORS, KvdError, type Outcome, outcomeOf, withCause } from '../errors.js';
 import { operationId } from '../json/json.js';
 import { copyBytes } from '../operations/arguments.js';

@@ -51,23 +51,3 @@ function mismatchIn(error: Error): string {
   const reason: unknown = Reflect.get(error, 'reason');
   return typeof reason === 'string' ? reason.replace(/\.$/, '') : error.message;
 }
-
-// Explains why a request did not reach kvd: another service is listening there, or kvd accepts only TLS. Pure.
-
-/** First bytes of TLS records: an alert, and a part of a handshake. */
-const TLS_RECORDS = [0x15, 0x16];
-
-/** Returns undefined if the error has another cause, which its own message then describes. */
-export function whyNoKvd(error: Error): string | undefined {
-  const noTls = whyNoTls(error);
-  if (noTls !== undefined) return noTls;
-  const code: unknown = Reflect.get(error, 'code');
-  if (code === 'ECONNRESET' && error.message === 'socket hang up')
-    return 'the connection was ended without an answer, as by a port that speaks TLS only';
-  if (typeof code !== 'string' || !code.startsWith('HPE_')) return undefined;
-  const answer: unknown = Reflect.get(error, 'rawPacket');
-  const isTls = answer instanceof Uint8Array && TLS_RECORDS.includes(answer[0] ?? 0) && answer[1] === 3;
-  return isTls
-    ? 'it speaks TLS, and was asked without: give https:// or a CA'
-    : 'this is no kvd: it speaks no HTTP';
-}

@@ -33,7 +33,8 @@ import type { Pending } from '../requests/pending.js';
 import type { Tracer } from '../replica-context.js';
 import { readmitted, type Resolution, resolve } from './changes.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
-import { referralFor, referralIn, WitnessGuard } from './witness-guard.js';
+import { WitnessGuard } from './witness-guard.js';
+import { referralFor, referralIn } from './referrals.js';
 import { type MembershipHost, ProgressTracker } from './progress-tracker.js';
 import { buildMembersReport } from './members-report.js';
 

@@ -3,18 +3,8 @@
  * logs may be truncated if there is a witness (W1), and when a configuration may be proposed that has, had or gains one
  * (W3). The functions at the end let a witness refer replicas to the other members.
  */
-import {
-  type Chosen,
-  type ChosenEntry,
-  type Configuration,
-  hasWitness,
-  type Member,
-  memberOf,
-  type PaxosNode,
-  type Slot,
-} from '@kvd/paxos';
-import type { MembershipHost, ProgressTracker } from './progress-tracker.js';
-import type { Report } from '../wire/peer-codec.js';
+import { type Configuration, hasWitness, type Member, memberOf, type PaxosNode, type Slot } from '@kvd/paxos';
+import type { ProgressTracker } from './progress-tracker.js';
 
 /** The number of election timeouts between two pauses of other proposals. */
 const QUIET_EVERY = 20;
@@ -135,37 +125,4 @@ export class WitnessGuard {
       (configuration) => hasWitness(configuration) && memberOf(configuration, member)?.role === 'voter',
     );
   }
-}
-
-// A witness refers replicas to the members that have a state (MEMBERSHIP.md, "Removal"). A replica that returns after
-// many changes may know no member other than a witness, which cannot bring it up to date.
-
-/**
- * A witness's response to a report, or null if there is none.
- *
- * Rule: send the latest configuration if the reporter lacks it, needs slots that are truncated here, and is not
- *   connected to any member that has a state.
- * Why safe: it is on our disk as chosen, so any replica may learn it (S4). Only the leader decides whether the reporter
- *   was removed.
- */
-export function referralFor(
-  { hears, durableThrough }: Report,
-  { node, driver, keeper }: MembershipHost,
-): Chosen | null {
-  const { latest } = node.history;
-  if (!latest || latest.slot > keeper.durableThrough) return null;
-  const { slot, configuration } = latest;
-  if (durableThrough >= Math.min(slot, driver.cutThrough)) return null;
-  const heard = new Set(hears.map(({ incarnation }) => incarnation));
-  const { members } = configuration;
-  if (members.some(({ role, incarnation }) => role !== 'witness' && heard.has(incarnation))) return null;
-  const entries = [{ slot, value: { type: 'configuration', configuration } }] as const;
-  return { type: 'chosen', entries, chosenThrough: node.chosenThrough };
-}
-
-/** The configuration that we are referred to, or null if there is none or our own log has it. */
-export function referralIn(entries: readonly ChosenEntry[], chosenThrough: number): Configuration | null {
-  for (const { slot, value } of entries)
-    if (slot > chosenThrough && value.type === 'configuration') return value.configuration;
-  return null;
 }

@@ -6,6 +6,14 @@
  * until its causes have been emitted (causesOf). If a cause does not arrive in time, it is considered lost, and the
  * step is marked `untold`.
  */
+import {
+  type ReportedStep,
+  type StepName,
+  namesOf,
+  causesOf,
+  proposalOf,
+  ClockShifts,
+} from './happens-before.js';
 
 /** `at` is on a clock common to all replicas, and later than every step that led to this one. */
 export type Ordered<S extends ReportedStep> = S & {
@@ -174,163 +182,5 @@ function forgetOldest(map: Map<string, unknown>): void {
   for (const name of map.keys()) {
     if (map.size <= NAMES_KEPT) return;
     map.delete(name);
-  }
-}
-
-// The happens-before relation between steps, including across replicas. A step that causes others has names, and a step
-// that it causes refers to one of those names.
-
-/** The fields of a step (LIVE.md) that matter here. */
-export interface ReportedStep {
-  readonly type: string;
-  /** Time in ms by the clock of the replica. */
-  readonly at: number;
-  readonly replica?: number;
-  readonly slot?: number;
-  readonly ballot?: string;
-  readonly request?: string;
-  /** The requests in a batch. */
-  readonly requests?: readonly string[];
-  readonly as?: string;
-  readonly from?: number | string;
-  readonly to?: number;
-  readonly votes?: readonly number[];
-  readonly error?: string | null;
-}
-
-/** Identifies a forwarded request, or a step that causes another. */
-export type StepName = string;
-
-/** Errors with which a replica may give up on a forwarded request without a response from the leader. */
-const GAVE_UP: ReadonlySet<unknown> = new Set(['KVD_TIMEOUT', 'KVD_OUTCOME_UNKNOWN', 'KVD_UNAVAILABLE']);
-
-/**
- * The names of a step.
- * @param decided true if the step is the first on any replica to establish that a slot is chosen
- */
-function namesOf(step: ReportedStep, decided: boolean): StepName[] {
-  const { type, replica, slot, ballot, request, as } = step;
-  switch (type) {
-    case 'forwarded':
-      return [`passed on ${as}`];
-    case 'answered':
-      return [`answered ${request}`];
-    case 'proposed':
-      return [`proposed ${slot} ${ballot}`, proposalOf(step)];
-    case 'durable':
-      return [`durable ${slot} ${ballot} ${replica}`];
-    case 'chosen':
-      return decided ? [`chosen ${slot}`] : [];
-    case 'preparing':
-      return [`preparing ${ballot}`];
-    case 'promised':
-      return [`promised ${ballot} ${replica}`];
-    default:
-      return [];
-  }
-}
-
-/**
- * The names of the steps on other replicas that happened before this one. Those on its own replica were reported before
- * it anyway.
- *
- * @param forwardedAs the leader's name for the request that is answered, or undefined if it was not forwarded
- */
-function causesOf(step: ReportedStep, decided: boolean, forwardedAs: string | undefined): StepName[] {
-  const { type, replica, slot, ballot = '', request, from, to, votes = [], error } = step;
-  switch (type) {
-    case 'received':
-      return typeof from === 'number' ? [`passed on ${request}`] : [];
-    case 'answered':
-      return forwardedAs === undefined || GAVE_UP.has(error) ? [] : [`answered ${forwardedAs}`];
-    case 'accepted':
-      return isOf(ballot, replica) ? [] : [`proposed ${slot} ${ballot}`];
-    case 'chosen':
-      return decided ? votes.map((id) => `durable ${slot} ${ballot} ${id}`) : [`chosen ${slot}`];
-    case 'applied':
-      return [`chosen ${slot}`];
-    case 'promised':
-      return to === replica ? [] : [`preparing ${ballot}`];
-    case 'leading':
-      return votes.map((id) => `promised ${ballot} ${id}`);
-    default:
-      return [];
-  }
-}
-
-/** The name that a replica's proposal has, at whatever ballot. */
-function proposalOf({ slot, replica }: ReportedStep): StepName {
-  return `proposed ${slot} by ${replica}`;
-}
-
-/** A ballot is `counter.replica`. */
-function isOf(ballot: string, replica: number | undefined): boolean {
-  return ballot.endsWith(`.${replica}`);
-}
-
-/** When something happened, by the clock of its replica. */
-export interface StepTimestamp {
-  readonly replica: number;
-  readonly atMs: number;
-}
-
-/** Times have three decimal places. */
-const TOLERANCE_MS = 0.0005;
-
-/**
- * Clock skew correction: finds by how much the replicas' clocks must be shifted so that no step precedes its cause. A
- * clock is shifted only if it must be wrong, and then as little as possible.
- */
-export class ClockShifts {
-  /** The offset added to each replica's clock. It only grows, until a clock is found to have been reset. */
-  #shifts = new Map<number, number>();
-  /** For each pair of replicas, the shortest observed delay from the first to the second, by their clocks. */
-  readonly #shortest = new Map<number, Map<number, number>>();
-
-  of(replica: number): number {
-    return this.#shifts.get(replica) ?? 0;
-  }
-
-  /** Records that the effect came after the cause. */
-  compare(cause: StepTimestamp, effect: StepTimestamp): void {
-    const { replica: from } = cause;
-    const { replica: to } = effect;
-    const ms = effect.atMs - cause.atMs;
-    if (from === to || ms >= (this.#shortest.get(from)?.get(to) ?? Number.POSITIVE_INFINITY)) return;
-    this.#note(from, to, ms);
-    if (this.#move()) return;
-    // No shifts fit all observations, so a clock has been reset in the meantime. Earlier observations are no longer
-    // valid.
-    this.#shortest.clear();
-    this.#shifts = new Map();
-    this.#note(from, to, ms);
-    this.#move();
-  }
-
-  #note(from: number, to: number, ms: number): void {
-    this.#shortest.set(from, (this.#shortest.get(from) ?? new Map<number, number>()).set(to, ms));
-  }
-
-  /**
-   * Shifts clocks forward until no message has a negative delay. Returns false if that does not converge; nothing is
-   * shifted then.
-   */
-  #move(): boolean {
-    const shifts = new Map(this.#shifts);
-    const replicas = new Set([...this.#shortest].flatMap(([from, ways]) => [from, ...ways.keys()]));
-    for (let round = 0; round <= replicas.size; round += 1) {
-      let isDone = true;
-      for (const [from, ways] of this.#shortest)
-        for (const [to, ms] of ways) {
-          const leastMs = (shifts.get(from) ?? 0) - ms;
-          if (leastMs <= (shifts.get(to) ?? 0) + TOLERANCE_MS) continue;
-          shifts.set(to, leastMs);
-          isDone = false;
-        }
-      if (!isDone) continue;
-      this.#shifts = shifts;
-      return true;
-    }
-    return false;
   }
 }

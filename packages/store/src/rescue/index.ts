@@ -11,11 +11,11 @@ export {
 export {
   ArchiveDirectory,
   baseName,
-  lockArchive,
   type PendingArchiveFile,
   type SegmentName,
   type ArchiveProgress,
 } from './archive/archive-directory.js';
+export { lockArchive } from './archive/archive-lock.js';
 export {
   encodeLogItem,
   LOG_MAGIC,

@@ -3,7 +3,7 @@
  * again.
  */
 import { test } from 'tap';
-import { ByteArena } from '../../src/bytes/bytes.js';
+import { ByteArena } from '../../src/bytes/byte-arena.js';
 
 const SIZES = [0, 1, 141, 70_000, 200_000, 256 * 1024, 300_000, 5, 1_048_576, 141];
 

@@ -23,9 +23,7 @@ import {
 } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ClusterId, Slot } from '@kvd/paxos';
-import { asPromise } from '../../as-promise.js';
-import { ArchiveError, asStoreError } from '../../errors.js';
-import { LevelStore } from '../../leveldb/index.js';
+import { ArchiveError } from '../../errors.js';
 import { CAN_SYNC_DIRECTORIES } from '../../synced-files.js';
 
 const FORMAT = 1;
@@ -249,24 +247,4 @@ function ifMissing<T>(value: T): (error: unknown) => T {
     if (isMissing(error)) return value;
     throw error;
   };
-}
-
-// A lock that allows only one writer per archive. It is the file lock of an empty LevelDB, so the operating system
-// releases it however the process exits.
-
-const OPTIONS = { createIfMissing: true, writeBufferBytes: 65_536, cacheBytes: 0, compression: false };
-
-/**
- * Returns a function that releases the lock.
- * @throws ArchiveError locked, StoreError
- */
-export async function lockArchive(path: string): Promise<() => Promise<void>> {
-  try {
-    const held = await LevelStore.open(join(path, 'lock'), OPTIONS);
-    return () => asPromise<void>((done) => held.close(done));
-  } catch (error) {
-    const failure = asStoreError(error);
-    if (failure.kind !== 'locked') throw failure;
-    throw new ArchiveError('locked', `another process writes to ${path}`);
-  }
 }

@@ -3,7 +3,8 @@
  * so they are stored in a few long arrays and an arena instead of one object each. The hash, the size and the number of
  * leased keys are accumulated as keys are added, so that the deletion itself is fast (key-space.ts).
  */
-import { ByteArena, lowerBoundIn } from '../../bytes/bytes.js';
+import { lowerBoundIn } from '../../bytes/bytes.js';
+import { ByteArena } from '../../bytes/byte-arena.js';
 import { Hash64 } from '../../bytes/content-hash.js';
 import { hashA, hashB, type KvRecord, leaseOf, modRevisionOf, sizeOf } from '../state/kv-record.js';
 

@@ -17,7 +17,7 @@ import type { PreparedRanges, SlotTally } from './delete-ranges.js';
 import type { IdempotencyTable } from './idempotency.js';
 import type { RightsTable } from './rights.js';
 import { largeBytesOf, type Session, type SessionTable } from './sessions.js';
-import type { QuotaOwner } from './table.js';
+import type { QuotaOwner } from './quota-owner.js';
 
 /**
  * Stored in place of a result after a client queries the outcome of an operation that was never applied. No command

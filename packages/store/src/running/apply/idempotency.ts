@@ -27,7 +27,8 @@ import { decodeBody, unseal } from '../../bytes/sealed.js';
 import { damaged } from '../../errors.js';
 import { KIND_IDEMPOTENCY } from '../state/state-records.js';
 import { largeBytesOf } from './sessions.js';
-import { logicalKey, isWithinSharedLimit, sortMap, Table, type QuotaOwner } from './table.js';
+import { logicalKey, sortMap, Table } from './table.js';
+import { isWithinSharedLimit, type QuotaOwner } from './quota-owner.js';
 
 const DIGEST_BYTES = 16;
 /**

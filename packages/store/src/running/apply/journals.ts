@@ -39,7 +39,8 @@ import { decodeRecord, seal, unseal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
 import { KIND_JOURNAL } from '../state/state-records.js';
 import { errorResult, type Failure } from './batches.js';
-import { logicalKey, isWithinSharedLimit, type QuotaOwner } from './table.js';
+import { logicalKey } from './table.js';
+import { isWithinSharedLimit, type QuotaOwner } from './quota-owner.js';
 
 /**
  * The offset of a restored cluster's sequence numbers above the old ones. Its slots and revisions have the same offset.

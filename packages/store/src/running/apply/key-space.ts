@@ -12,7 +12,7 @@ import { damaged } from '../../errors.js';
 import { HistoryBuffer } from '../history/history-buffer.js';
 import { HistoryMeter } from '../history/history-meter.js';
 import { EVENT_BYTES, STORED_KEY_BYTES_MAX, type StoredEvent } from '../history/history-records.js';
-import { EventList } from '../history/revision-log.js';
+import { EventList } from '../history/large-revisions.js';
 import {
   type Change,
   checkRecord,
@@ -34,6 +34,7 @@ import type { QuotaAccounts } from './quota-accounts.js';
 import type { LoadedRange } from './delete-ranges.js';
 import type { LeaseState, LeaseTable } from './leases.js';
 import { DeleteSet } from './delete-set.js';
+import { RecentHashes } from './recent-hashes.js';
 
 const NO_LEASE = { id: 0 };
 const BULK_DELETE_KEYS_MIN = 256;
@@ -336,38 +337,4 @@ function boundingRangeOf(changes: readonly (Change | DeleteSet)[]): TakenRevisio
   );
   const inOrder = ends.sort(compareText);
   return { from: keyBytes(inOrder[0] ?? ''), to: keyBytes(`${inOrder.at(-1) ?? ''}\0`) };
-}
-
-// A ring buffer of the hash of all keys after each recent revision, going back no further than the loading of the
-// state.
-
-/** The number of revisions whose hash is retained. They take half a megabyte in total. */
-const RETAINED_HASHES = 2 ** 16;
-
-class RecentHashes {
-  /** Two numbers per revision. New entries overwrite the oldest. */
-  private readonly halves = new Uint32Array(2 * RETAINED_HASHES);
-  private first: Revision;
-  private end: Revision;
-
-  /** @param next the revision that will be added first */
-  constructor(next: Revision) {
-    this.first = next;
-    this.end = next;
-  }
-
-  /** Adds the hash of the next revision. */
-  add({ a, b }: Hash64): void {
-    const offset = 2 * (this.end % RETAINED_HASHES);
-    this.halves[offset] = a;
-    this.halves[offset + 1] = b;
-    this.end += 1;
-    this.first = Math.max(this.first, this.end - RETAINED_HASHES);
-  }
-
-  at(revision: Revision): Hash64 | undefined {
-    if (revision < this.first || revision >= this.end) return undefined;
-    const offset = 2 * (revision % RETAINED_HASHES);
-    return new Hash64(this.halves[offset], this.halves[offset + 1]);
-  }
 }

@@ -27,7 +27,8 @@ import { decodeRecord, unseal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
 import { KIND_LEASE, KIND_LEASED } from '../state/state-records.js';
-import { isWithinSharedLimit, sortMap, Table, type QuotaOwner } from './table.js';
+import { sortMap, Table } from './table.js';
+import { isWithinSharedLimit, type QuotaOwner } from './quota-owner.js';
 
 export interface LeaseState extends LeaseName {
   readonly ttlMs: number;

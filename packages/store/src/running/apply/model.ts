@@ -75,7 +75,7 @@ import { KeySpace } from './key-space.js';
 import type { LeaseTable } from './leases.js';
 import type { RightsTable } from './rights.js';
 import { largeBytesOf, type Session, type SessionTable } from './sessions.js';
-import type { QuotaOwner } from './table.js';
+import type { QuotaOwner } from './quota-owner.js';
 import { isFailure, type LiveKeysResolver, noLease, runTxn, type TxnEvaluationContext } from './txn.js';
 import { DeleteSet } from './delete-set.js';
 

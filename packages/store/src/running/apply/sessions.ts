@@ -32,7 +32,8 @@ import { decodeBody, decodeRecord, seal, unseal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
 import { blockOf, resultKey, resultsKey, sessionKey, sessionOf } from '../state/state-records.js';
-import { isWithinSharedLimit, sortMap, type QuotaOwner } from './table.js';
+import { sortMap } from './table.js';
+import { isWithinSharedLimit, type QuotaOwner } from './quota-owner.js';
 
 const RESULTS_PER_BLOCK = 256;
 /** The limit on stored results across all sessions. Further commands are rejected as overloaded. */

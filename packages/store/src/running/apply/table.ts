@@ -3,7 +3,6 @@
  * write what changed.
  */
 
-import { hasCapacityFor, IDENTITY_LEVEL } from '@kvd/protocol';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
 import { Hash64, recordHash } from '../../bytes/content-hash.js';
 import { seal } from '../../bytes/sealed.js';
@@ -59,25 +58,4 @@ export function sortMap<Key, Value>(
   const entries = [...map].sort(compare);
   map.clear();
   for (const [key, value] of entries) map.set(key, value);
-}
-
-// The client that requests one more unit of a resource with a shared limit, and the check whether there is capacity for
-// it (capacity-reserve.ts in protocol).
-
-export interface QuotaOwner {
-  /** The owner of whatever the command creates (`Asker.owner`). Empty if there is no token. */
-  readonly owner: string;
-  /** True for a replica acting on its own behalf, which always counts as holding nothing. */
-  readonly isReplica: boolean;
-  /** The cluster version at the slot. Members on lower versions keep no reserve. */
-  readonly level: number;
-}
-
-export function isWithinSharedLimit(
-  { isReplica, level }: QuotaOwner,
-  own: number,
-  all: number,
-  max: number,
-): boolean {
-  return level >= IDENTITY_LEVEL ? hasCapacityFor(isReplica ? 0 : own, all, max) : all < max;
 }

@@ -3,7 +3,7 @@
  * two layers, which are frozen and flushed together with those of write-back.ts.
  */
 import type { HistoryPosition, Revision } from '@kvd/protocol';
-import { ByteArena } from '../../bytes/bytes.js';
+import { ByteArena } from '../../bytes/byte-arena.js';
 import { addSealed, Hash64 } from '../../bytes/content-hash.js';
 import { seal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';

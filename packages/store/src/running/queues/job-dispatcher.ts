@@ -11,7 +11,7 @@ import { JOB_ATTEMPTS, journalDigits, LEVEL } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
 import { type JournalTable, SequenceAllocator } from '../apply/journals.js';
 import type { KeySpace } from '../apply/key-space.js';
-import type { QuotaOwner } from '../apply/table.js';
+import type { QuotaOwner } from '../apply/quota-owner.js';
 import type { Change } from '../state/kv-record.js';
 import { remainingJobStarts, withJobStarts } from './rate-limit.js';
 import { afterCrash } from './crashes.js';

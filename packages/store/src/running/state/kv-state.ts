@@ -65,7 +65,7 @@ import type { RightsTable } from '../apply/rights.js';
 import { type KeyChange, keyChangesAt, type KeyChangesQuery } from '../history/key-changes.js';
 import { compactPage, systemCompactedThrough } from '../history/compactor.js';
 import { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
-import { BackwardHistoryPage } from '../history/history-pages.js';
+import { BackwardHistoryPage } from '../history/history-backward.js';
 import { entryAt, pageForward } from '../history/history-reader.js';
 import { journalPage } from '../history/journal-page.js';
 import { hashKeys, type KeysHash, type KeysHashQuery } from '../history/keys-hash.js';
@@ -78,13 +78,8 @@ import type { QueueTable } from '../queues/queue-table.js';
 import { keyStringRangeOf } from './key-range.js';
 import { entryOf } from './kv-record.js';
 import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from './kv-state-options.js';
-import {
-  discardGenerations,
-  type InstallTarget,
-  type SnapshotExtent,
-  StateInstaller,
-  StateSnapshot,
-} from './snapshot.js';
+import { type SnapshotExtent, StateSnapshot } from './snapshot.js';
+import { discardGenerations, type InstallTarget, StateInstaller } from './snapshot-installer.js';
 import { type LoadedState, scrubState, loadStateSteps, type Tables } from './state-loader.js';
 import {
   flushKey,
@@ -95,7 +90,7 @@ import {
   STATE_HEAD_KEY,
   type StateHead,
 } from './state-records.js';
-import { type FrozenState, inPages, operationsOf } from './write-back.js';
+import { type FrozenState, inPages, operationsOf } from './frozen-state.js';
 
 const REPLACED = 'the state was replaced during the read, which must begin again';
 

@@ -2,16 +2,11 @@
  * The write-back cache: changes that are applied but not yet on disk, and a bounded cache of records that are
  * (ARCHITECTURE, "The state"). A read checks the active layer, the frozen layer, the cache, and then the disk.
  */
-import type { Revision } from '@kvd/protocol';
-import { compareText, lowerBoundIn } from '../../bytes/bytes.js';
-import type { StoreOp } from '../../database/ordered-store.js';
 import { isDeletedIn, type DeleteSet } from '../apply/delete-set.js';
-import type { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
 import { isIn, type KeyStringRange } from './key-range.js';
 import { type KvRecord, storedOf } from './kv-record.js';
 import { RecordCache } from './record-cache.js';
-import { generationPrefix, kvKey, type StateHead, stateKey } from './state-records.js';
-import { hasNewValue, valueOp } from './out-of-line-values.js';
+import { KeyOrder } from './sorted-keys.js';
 
 /** Sorting a layer's keys costs as much as this many full passes over them. */
 const PASSES_MAX = 16;
@@ -143,125 +138,4 @@ export class WriteBack {
   layers(): Layer[] {
     return this.frozen === null ? [this.active] : [this.active, this.frozen];
   }
-}
-
-// A sorted index of a layer's keys, for scans. It holds sorted lists, each at least twice as long as the next, so a key
-// is merged only a few times, no matter how many are added between two scans. It may still contain keys that the layer
-// no longer has.
-
-class KeyOrder {
-  private readonly lists: string[][] = [];
-  private added: string[];
-
-  constructor(keys: Iterable<string>) {
-    this.added = [...keys];
-  }
-
-  add(key: string): void {
-    this.added.push(key);
-  }
-
-  /**
-   * Yields the keys k with from <= k < to. An empty `to` means no upper bound. No key may be added during the
-   * iteration.
-   * @param reverse yield them in descending order
-   */
-  *keysIn(from: string, to: string, reverse: boolean): Generator<string> {
-    this.sortAdded();
-    const step = reverse ? -1 : 1;
-    const cursors = this.lists.map((list) => {
-      const first = lowerBoundIn(list, from);
-      // A range may end before it begins.
-      const end = to === '' ? list.length : Math.max(first, lowerBoundIn(list, to));
-      return reverse ? { list, at: end - 1, end: first - 1 } : { list, at: first, end };
-    });
-    for (;;) {
-      let next: string | undefined;
-      for (const { list, at, end } of cursors) {
-        const key = at === end ? undefined : list[at];
-        if (key !== undefined && (next === undefined || compareText(key, next) * step < 0)) next = key;
-      }
-      if (next === undefined) return;
-      for (const cursor of cursors)
-        if (cursor.at !== cursor.end && cursor.list[cursor.at] === next) cursor.at += step;
-      yield next;
-    }
-  }
-
-  private sortAdded(): void {
-    if (this.added.length === 0) return;
-    // A key that was deleted in bulk and then put again has been added twice.
-    let list = this.added.sort(compareText).filter((key, i, sorted) => key !== sorted[i - 1]);
-    this.added = [];
-    for (let last = this.lists.at(-1); last !== undefined && last.length < 2 * list.length; ) {
-      list = merged(last, list);
-      this.lists.pop();
-      last = this.lists.at(-1);
-    }
-    this.lists.push(list);
-  }
-}
-
-function merged(a: readonly string[], b: readonly string[]): string[] {
-  const keys: string[] = [];
-  for (let i = 0, j = 0; i < a.length || j < b.length; ) {
-    const [x, y] = [a[i], b[j]];
-    const key = y === undefined || (x !== undefined && x <= y) ? (x as string) : y;
-    if (x === key) i += 1;
-    if (y === key) j += 1;
-    keys.push(key);
-  }
-  return keys;
-}
-
-// What a flush writes: the state at the end of a slot, as operations in pages.
-
-/** The number of operations generated in one event loop turn, which takes a fraction of a millisecond. */
-const PAGE_OPS = 256;
-
-export interface FrozenState {
-  /** Does not account for the retained history, which is known only when the flush is written. */
-  readonly head: StateHead;
-  readonly layer: Layer;
-  readonly history: HistoryLayer;
-  /** Operations on logical keys. */
-  readonly tables: readonly Iterable<StoreOp>[];
-}
-
-/** Generates the operations of a flush, except for the head. `flushed` is the latest revision on disk. */
-export function* operationsOf(
-  { head, layer, tables }: FrozenState,
-  history: HistoryRecords,
-  flushed: Revision,
-  writeBack: WriteBack,
-): Generator<StoreOp> {
-  const { generation } = head;
-  const prefix = generationPrefix(generation);
-  for (const [key, record] of layer.changed()) {
-    writeBack.cache.set(key, record);
-    yield { key: kvKey(prefix, key), value: record === null ? null : storedOf(record) };
-    if (record !== null && hasNewValue(record, flushed)) yield onDisk(generation, valueOp(key, record));
-  }
-  for (const key of layer.swept()) {
-    // Their absence is not cached, because there are so many of them.
-    writeBack.cache.forget(key);
-    yield { key: kvKey(prefix, key), value: null };
-  }
-  for (const table of tables) for (const op of table) yield onDisk(generation, op);
-  for (const op of history.make()) yield onDisk(generation, op);
-}
-
-function onDisk(generation: number, { key, value }: StoreOp): StoreOp {
-  return { key: stateKey(generation, key), value };
-}
-
-export function* inPages(ops: Iterable<StoreOp>): Generator<readonly StoreOp[]> {
-  let page: StoreOp[] = [];
-  for (const op of ops) {
-    page.push(op);
-    if (page.length < PAGE_OPS) continue;
-    yield page;
-    page = [];
-  }
-  if (page.length > 0) yield page;
 }

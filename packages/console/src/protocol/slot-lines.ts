@@ -1,0 +1,43 @@
+/** Reads the lines of `GET /v1/slots` into the board of slots that the console shows. */
+import { STAGES } from './step.js';
+import { type Cell, Board } from './board.js';
+
+export interface SlotLine {
+  readonly slot: number;
+  /** Null if the replica does not know the ballot. */
+  readonly ballot: string | null;
+  readonly value: 'batch' | 'configuration' | 'noop';
+  readonly commands: readonly { readonly kind: string; readonly key?: string }[];
+  readonly bytes: number;
+  readonly revision: number;
+  readonly replicas: readonly (Readonly<Record<string, number | null>> & { readonly id: number })[];
+}
+
+/** Adds a line of `GET /v1/slots` to the board. Its times have already been converted to one clock. */
+export function applyLine(
+  board: Board,
+  { slot, ballot: known, value, commands, bytes, revision, replicas }: SlotLine,
+): void {
+  const ballot = known ?? '';
+  const first = Math.min(
+    ...replicas.flatMap((replica) => STAGES.map((stage) => replica[stage] ?? Number.POSITIVE_INFINITY)),
+  );
+  const leader = replicas.find(({ proposed }) => typeof proposed === 'number');
+  const at = leader?.['proposed'] ?? first;
+  if (!Number.isFinite(at)) return;
+  if (!board.slot(slot)?.leader) {
+    const requests = commands.slice(0, 5).map(({ kind, key }, i) => {
+      const request = `slot ${slot}: ${i}`;
+      board.apply({ type: 'received', at: 0, request, kind, key: key ?? null });
+      return request;
+    });
+    const what = { slot, ballot, value, commands: commands.length, bytes, requests };
+    board.apply({ type: 'proposed', at, replica: leader?.id ?? 0, ...what });
+  }
+  for (const each of replicas) {
+    const stages = STAGES.flatMap((stage) => (typeof each[stage] === 'number' ? [[stage, each[stage]]] : []));
+    if (stages.length > 0) board.remember(slot, each.id, Object.fromEntries(stages) as Cell);
+  }
+  const column = board.slot(slot);
+  if (column !== undefined) column.revision ??= revision;
+}

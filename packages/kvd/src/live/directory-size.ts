@@ -1,0 +1,42 @@
+/** Measures the total size of the files in a directory, periodically and in the background. */
+import { readdir, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+
+/** The minimum time between measurements, since a directory may have thousands of files. */
+const REFRESH_MS = 10_000;
+
+export class DirectorySize {
+  readonly #path: string;
+  #bytes = 0;
+  #measuredAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(path: string) {
+    this.#path = path;
+  }
+
+  /** Returns the last measured size, or 0 before the first measurement. */
+  read(nowMs: number): number {
+    if (nowMs - this.#measuredAtMs >= REFRESH_MS) {
+      this.#measuredAtMs = nowMs;
+      void this.#measure();
+    }
+    return this.#bytes;
+  }
+
+  async #measure(): Promise<void> {
+    try {
+      let bytes = 0;
+      for (const entry of await readdir(this.#path, { recursive: true, withFileTypes: true })) {
+        if (!entry.isFile()) continue;
+        // LevelDB may have deleted the file meanwhile.
+        bytes += await stat(join(entry.parentPath, entry.name)).then(
+          ({ size }) => size,
+          () => 0,
+        );
+      }
+      this.#bytes = bytes;
+    } catch {
+      // The file is gone or cannot be read. Errors are reported by the code that needs it.
+    }
+  }
+}

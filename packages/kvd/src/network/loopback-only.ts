@@ -1,0 +1,33 @@
+/**
+ * Detects replicas that only their own machine can reach. Debian maps a machine's own host name to 127.0.1.1. A replica
+ * that listens on that name is ready, but no other machine can connect to it.
+ */
+import { lookup } from 'node:dns/promises';
+import { isIP, isIPv6 } from 'node:net';
+import { formatAddress, type HostPort, parseAddress, type PeerAddress } from '../options/addresses.js';
+import { isLocalhost, isLoopback } from './loopback.js';
+
+/**
+ * Returns the warning, or null. `requested` is the address to bind, `bound` the IP address that it resolved to.
+ * There is no warning when all replicas are on this machine.
+ */
+export async function whyOnlyLocal(
+  requested: HostPort,
+  bound: HostPort,
+  others: readonly PeerAddress[],
+): Promise<string | null> {
+  const { host, port } = requested;
+  if (isIP(host) !== 0 || isLocalhost(host) || !isLoopback(bound.host)) return null;
+  const areLocal = await Promise.all(
+    others.map(({ address }) => resolvesToLoopback(parseAddress(address).host)),
+  );
+  if (areLocal.length > 0 && areLocal.every((isLocal) => isLocal)) return null;
+  const instead = formatAddress({ host: isIPv6(bound.host) ? '::' : '0.0.0.0', port });
+  return `it listens on ${bound.host} only, because that is the address of ${host} here: no other machine can reach it. Start it with --listen ${instead}, or with the address of this machine`;
+}
+
+async function resolvesToLoopback(host: string): Promise<boolean> {
+  if (isIP(host) !== 0) return isLoopback(host);
+  const addresses = await lookup(host, { all: true }).catch(() => []);
+  return addresses.some(({ address }) => isLoopback(address));
+}

@@ -1,0 +1,34 @@
+/**
+ * Replaces the origin in an encoded command and leaves all other bytes unchanged. This lets a client validate and
+ * encode a transaction when it is called, and assign its sequence number when it is sent.
+ */
+import { MsgpackReader } from '../msgpack/msgpack-reader.js';
+import { checkLength, readType } from './command-codec.js';
+import { readOrigin, writeOrigin } from './command-fields.js';
+import type { Origin } from './base-types.js';
+import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
+
+/** Longest form of the three numbers. */
+export const ORIGIN_BYTES_MAX = 27;
+
+const writer = new MsgpackWriter();
+
+/**
+ * @throws KvdError KVD_TOO_LARGE: with this origin the command exceeds REQUEST_BYTES_MAX
+ * @throws Error The command has no origin, which is a bug of the caller
+ */
+export function withOrigin(command: Uint8Array, origin: Origin): Uint8Array {
+  const reader = new MsgpackReader(command, 'request');
+  if (readType(reader).twice !== 'session') throw new Error('a command that has no origin');
+  const headBytes = reader.offset;
+  readOrigin(reader);
+  writer.begin(ORIGIN_BYTES_MAX);
+  writeOrigin(writer, origin);
+  const bytes = Buffer.concat([
+    command.subarray(0, headBytes),
+    writer.finish(),
+    command.subarray(reader.offset),
+  ]);
+  checkLength(bytes.length);
+  return bytes;
+}
