@@ -1,4 +1,7 @@
-/** Each alert of docs/deploy/alerts.yaml, judged by promtool: once where it must fire, and where it must stay quiet. */
+/**
+ * Evaluates each alert of docs/deploy/alerts.yaml with promtool: in cases where it must fire, and in cases where it
+ * must not.
+ */
 import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -9,8 +12,8 @@ const RULES = path.join(root, 'docs/deploy/alerts.yaml');
 const skip = spawnSync('promtool', ['--version']).status === 0 ? false : 'promtool is not installed';
 
 /**
- * Series by `NAME REPLICA [LABELS]`, with a value for each minute in promtool's notation. The alert is looked at in minute
- * 20.
+ * Time series keyed by `NAME REPLICA [LABELS]`, with a value for each minute in promtool's notation. The alert is
+ * evaluated at minute 20.
  */
 type Series = Readonly<Record<string, string>>;
 type Cases = Readonly<Record<'fires' | 'quiet', Readonly<Record<string, Series>>>>;
@@ -18,7 +21,7 @@ type Cases = Readonly<Record<'fires' | 'quiet', Readonly<Record<string, Series>>
 const always = (value: number): string => `${value}x20`;
 const [YES, NO] = [always(1), always(0)];
 
-/** Replicas 1 and 2 answer, and 3 does not. */
+/** Replicas 1 and 2 are up, and replica 3 is down. */
 function twoOfThree(members: number, peers: number): Series {
   return {
     'up 1': YES,
@@ -150,7 +153,7 @@ test('alerts fire when they should, and only then', { skip }, async (t) => {
   tests.push(
     ruleTest('KvdArchiveGap', 'an hour later', { 'kvd_archive_gaps_total archive': '1x70' }, false, 70),
   );
-  // JSON is YAML, too.
+  // JSON is valid YAML.
   const file = path.join(t.testdir(), 'rules.json');
   writeFileSync(file, JSON.stringify({ rule_files: [RULES], evaluation_interval: '1m', tests }));
   const { status, stdout, stderr } = spawnSync('promtool', ['test', 'rules', file], { encoding: 'utf8' });

@@ -1,14 +1,14 @@
 /**
- * A guard against getting slower: what a put costs, in messages, frames, bytes, syncs and records written, on
- * three replicas with the settings of a daemon. Counted, not timed, so it does not depend on the machine.
- * Whoever makes it cheaper lowers the figures here; who makes it dearer says why.
+ * Performance regression test: the cost of a put in messages, frames, bytes, syncs and records written, on three
+ * replicas with the daemon's settings. Costs are counted, not timed, so they do not depend on the machine. If a change
+ * lowers a cost, lower the figure here; if it raises one, explain why.
  */
 import { test } from 'tap';
 import { defaultOptions } from './support/default-options.js';
 import { CountedCluster, type Counts } from './support/counted-cluster.js';
 
 const COMMANDS = 4_000;
-/** Of all three replicas, for 1,000 puts of 100 B. */
+/** Totals over all three replicas, for 1,000 puts of 100 B. */
 const PER_1000: Record<number, Counts> = {
   1: {
     messages: 4_320,
@@ -16,7 +16,7 @@ const PER_1000: Record<number, Counts> = {
     frameBytes: 459_450,
     logSyncs: 3_000,
     logRecords: 9_000,
-    // A sector of the write-ahead file for each write, and later its records in the database.
+    // One sector of the WAL file for each write, and later its records in the database.
     logBytes: 2_252_460,
     stateSyncs: 12,
     stateRecords: 6_084,
@@ -45,11 +45,11 @@ const PER_1000: Record<number, Counts> = {
     stateBytes: 667_647,
   },
 };
-/** Figures may grow by this share without failing the test. */
+/** Figures may grow by this factor without failing the test. */
 const SLACK = 1.02;
 
 for (const [inFlight, allowed] of Object.entries(PER_1000)) {
-  test(`1,000 puts at ${inFlight} in flight cost no more messages, bytes, syncs and records than they did`, async (t) => {
+  test(`1,000 puts at ${inFlight} in flight cost no more messages, bytes, syncs and records than the baseline`, async (t) => {
     const cluster = await CountedCluster.start(await defaultOptions());
     const load = { keys: 2_000, valueBytes: 100, inFlight: Number(inFlight) };
     cluster.put({ ...load, commands: COMMANDS });
@@ -62,7 +62,7 @@ for (const [inFlight, allowed] of Object.entries(PER_1000)) {
   });
 }
 
-/** The same, while somebody watches at each follower: a lone put costs one notice more for each. */
+/** The same, with a watch open at each follower: an unbatched put costs one more notification for each follower. */
 const WATCHED_PER_1000: Record<number, Pick<Counts, 'messages' | 'frames'>> = {
   1: { messages: 6_320, frames: 6_080 },
   64: { messages: 69, frames: 65 },
@@ -70,7 +70,7 @@ const WATCHED_PER_1000: Record<number, Pick<Counts, 'messages' | 'frames'>> = {
 };
 
 for (const [inFlight, allowed] of Object.entries(WATCHED_PER_1000)) {
-  test(`1,000 puts at ${inFlight} in flight with a watch at each follower cost no more than they did`, async (t) => {
+  test(`1,000 puts at ${inFlight} in flight with a watch at each follower cost no more than the baseline`, async (t) => {
     const cluster = await CountedCluster.start(await defaultOptions());
     const load = { keys: 2_000, valueBytes: 100, inFlight: Number(inFlight) };
     cluster.put({ ...load, commands: COMMANDS });
@@ -86,7 +86,8 @@ for (const [inFlight, allowed] of Object.entries(WATCHED_PER_1000)) {
 }
 
 /**
- * Of all three replicas, for 1,000 puts of 10 KB, 64 in flight: a value once in the log, once in the state.
+ * Totals over all three replicas, for 1,000 puts of 10 KB, 64 in flight: each value is written once to the log and once
+ * to the state.
  */
 const LARGE_PER_1000 = { logBytes: 30_827_507, stateBytes: 26_356_280 };
 
@@ -101,12 +102,12 @@ test('a large value is written once to the log and once to the state', async (t)
   }
 });
 
-test('a cluster that is asked nothing is quiet, and wakes up for a put', async (t) => {
+test('an idle cluster becomes quiescent, and wakes up for a put', async (t) => {
   const options = await defaultOptions();
   const cluster = await CountedCluster.start(options);
   cluster.put({ commands: 10, keys: 10, valueBytes: 100, inFlight: 1 });
   t.strictSame(cluster.quiet, [false, false, false]);
-  // A turn is a millisecond.
+  // Each step is one millisecond.
   cluster.rest(2_000);
   t.strictSame(cluster.quiet, [true, true, true]);
   const { messages, frames, logSyncs, stateSyncs } = cluster.rest(10_000);

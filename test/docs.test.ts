@@ -1,5 +1,5 @@
 /**
- * Checks that everything the documents point at exists: links and their anchors, files, names said to be in a
+ * Checks that everything the documents refer to exists: links and their anchors, files, identifiers attributed to a
  * file, commands and planted bugs. test/processes/readme.test.ts runs the commands of the README.
  */
 import { execFileSync } from 'node:child_process';
@@ -19,7 +19,7 @@ const plantedBugs = new Set(PLANTED_BUGS.map(({ name }) => name));
 
 for (const document of documents) {
   const text = readFileSync(path.join(root, document), 'utf8');
-  // Without code blocks, which hold output and drawings.
+  // Excludes code blocks, which contain output and diagrams.
   const prose = text.replace(/^```[\s\S]*?^```$/gm, '');
 
   test(`${document}: every link has a target`, async (t) => {
@@ -41,7 +41,7 @@ for (const document of documents) {
     }
   });
 
-  test(`${document}: every name that it places in a file is there`, async (t) => {
+  test(`${document}: every identifier that it attributes to a file is in that file`, async (t) => {
     for (const [, file = '', names = ''] of prose.matchAll(/`([\w/-]+\.ts)`\s+\(((?:`\w+`(?:,\s)?)+)\)/g)) {
       const source = sourceOf(file);
       for (const [, name = ''] of names.matchAll(/`(\w+)`/g)) {
@@ -69,7 +69,7 @@ test('docs/KVCTL.md explains every command', async (t) => {
   for (const command of kvctlCommands()) t.match(page, new RegExp(`\`${command}[ \`]`), command);
 });
 
-test('UPGRADING has the level and the format of this release', async (t) => {
+test('UPGRADING lists the cluster version and the data format of this release', async (t) => {
   const { version } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as {
     version: string;
   };
@@ -78,10 +78,10 @@ test('UPGRADING has the level and the format of this release', async (t) => {
   t.match(page, `| ${version} | ${LEVEL} | ${format} |`);
 });
 
-test('comments name sections that the documents have', async (t) => {
+test('document sections cited in comments exist', async (t) => {
   let named = 0;
   for (const file of [...sourceFiles.values()].flat().filter((name) => name.endsWith('.ts'))) {
-    // A reference may go over the end of a line.
+    // A reference may span a line break.
     const text = readFileSync(file, 'utf8').replace(/\n\s*(?:\*|\/\/)\s*/g, ' ');
     for (const [, page = '', heading = ''] of text.matchAll(/\b([A-Z]{4,})(?:\.md)?, "([^"]+)"/g)) {
       const pages = documents.filter((name) => path.basename(name) === `${page}.md`);
@@ -106,7 +106,7 @@ function kvctlCommands(): ReadonlySet<string> {
   return commands;
 }
 
-/** Anchors of a document's headings, as GitHub makes them. */
+/** Anchors of a document's headings, as GitHub generates them. */
 function anchorsOf(document: string): string[] {
   const text = readFileSync(path.join(root, document), 'utf8').replace(/^```[\s\S]*?^```$/gm, '');
   return [...text.matchAll(/^#+ (.*)$/gm)].map(([, heading = '']) => anchorOf(heading));

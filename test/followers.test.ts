@@ -1,6 +1,7 @@
 /**
- * What a follower tells a client is never older than what the client knows: its answers wait for its own state, and
- * "now" of a watch is asked of the leader. Time is moved by hand, so whatever happens here needs no heartbeat.
+ * A follower never returns data older than what the client has already seen: its responses wait until its own state has
+ * caught up, and it gets the current revision for a new watch from the leader. Time is advanced manually, so nothing
+ * here depends on a heartbeat.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
@@ -42,7 +43,7 @@ async function start(): Promise<Scene> {
   return { cluster, leader, follower, other };
 }
 
-/** Answers without letting time pass. */
+/** Returns the response without advancing time. */
 function atOnce(cluster: HandCluster, answer: Answer): Answer['response'] {
   cluster.settle();
   return answer.response;
@@ -83,7 +84,7 @@ class Watch {
   }
 }
 
-/** The types of the requests that a frame passes on. */
+/** The types of the requests that a frame forwards. */
 function requestsIn(frame: Uint8Array): Request['type'][] {
   const types: Request['type'][] = [];
   decodePeerFrame(frame, ({ message }) => 'request' in message && types.push(message.request.type));
@@ -97,7 +98,7 @@ function typesIn(frame: Uint8Array): PeerMessage['type'][] {
   return types;
 }
 
-test('whoever put something at a follower finds it there, also with a stale read', async (t) => {
+test('a client reads its own writes at a follower, even with a stale read', async (t) => {
   const { cluster, follower } = await start();
   for (const value of ['1', '2', '3']) {
     t.match(atOnce(cluster, cluster.mutate(follower, put(value))), { type: 'result' });
@@ -105,7 +106,7 @@ test('whoever put something at a follower finds it there, also with a stale read
   }
 });
 
-test('what a follower was told by the leader it knows itself: reads, compactions, refusals', async (t) => {
+test('a follower has applied whatever it relays from the leader: reads, compactions, rejections', async (t) => {
   const { cluster, leader, follower } = await start();
   for (const value of ['1', '2', '3']) atOnce(cluster, cluster.mutate(leader, put(value)));
   t.equal(valueOf(atOnce(cluster, cluster.request(follower, get('linearizable')))), '3');
@@ -124,7 +125,7 @@ test('what a follower was told by the leader it knows itself: reads, compactions
   t.equal(valueOf(atOnce(cluster, cluster.request(follower, get('stale')))), 'word');
 });
 
-test('a follower that cannot learn the value in time says what the leader answered', async (t) => {
+test("a follower that cannot learn the chosen value in time relays the leader's response", async (t) => {
   const { cluster, follower } = await start();
   cluster.onFrame = (to, frame) =>
     to === follower && typesIn(frame).some((type) => type === 'accept' || type === 'chosen')
@@ -137,7 +138,7 @@ test('a follower that cannot learn the value in time says what the leader answer
   t.match(answer.response, { type: 'result', result: { type: 'put' } });
 });
 
-test('a watch from now begins after all that was acknowledged, by whichever replica', async (t) => {
+test('a watch from the current revision starts after all acknowledged writes, whichever replica acknowledged them', async (t) => {
   const { cluster, leader, follower, other } = await start();
   for (const [i, at] of [leader, other, follower].entries()) {
     t.match(atOnce(cluster, cluster.mutate(at, put(`before ${i}`))), { type: 'result' });
@@ -152,7 +153,7 @@ test('a watch from now begins after all that was acknowledged, by whichever repl
   }
 });
 
-test('watches that are opened together ask the leader once', async (t) => {
+test('watches that are opened together share one request to the leader', async (t) => {
   const { cluster, follower } = await start();
   let asked = 0;
   cluster.onFrame = (_to, frame) => {
@@ -165,7 +166,7 @@ test('watches that are opened together ask the leader once', async (t) => {
   t.ok(watches.every(({ messages }) => messages[0]?.type === 'created'));
 });
 
-test('without a leader a watch waits, and then says so', async (t) => {
+test('without a leader, a watch waits and then ends with KVD_UNAVAILABLE', async (t) => {
   const { cluster, follower } = await start();
   cluster.isolate(follower);
   cluster.pass(2_000);
@@ -177,7 +178,7 @@ test('without a leader a watch waits, and then says so', async (t) => {
   t.equal(watch.messages.length, 1);
 });
 
-test('a watch that is given up while it asks for now is told nothing', async (t) => {
+test('a watch that is canceled while it fetches the current revision receives no messages', async (t) => {
   const { cluster, follower } = await start();
   const watch = new Watch(cluster, follower).open();
   cluster.at(follower).replica.unwatch(watch, 1);
@@ -187,7 +188,7 @@ test('a watch that is given up while it asks for now is told nothing', async (t)
   t.equal(cluster.at(follower).replica.status().watches, 0);
 });
 
-test('a lone change reaches the watches of a follower at once', async (t) => {
+test('a single change reaches the watches of a follower immediately', async (t) => {
   const { cluster, leader, follower, other } = await start();
   const watch = new Watch(cluster, follower).open();
   cluster.pass(200);
@@ -203,7 +204,7 @@ test('a lone change reaches the watches of a follower at once', async (t) => {
   t.strictSame([...notices], [[follower, 3]], `replica ${other}, where nobody waits, gets none`);
 });
 
-test('a deletion of a range is answered at once at a follower, too', async (t) => {
+test('a range deletion gets an immediate response at a follower, too', async (t) => {
   const { cluster, follower } = await start();
   atOnce(cluster, cluster.mutate(follower, put('1')));
   const range = { type: 'delete-range', origin: NO_ORIGIN, from: bytes('a'), to: bytes('z') } as const;
@@ -215,11 +216,11 @@ test('a deletion of a range is answered at once at a follower, too', async (t) =
   t.match(answer.response, { result: { type: 'deleted', deleted: 1 } });
 });
 
-test('a watch does not miss what its client puts next, though the leader dies before it says what now is', async (t) => {
+test("a watch does not miss its client's next put, even if the leader dies before it returns the current revision", async (t) => {
   const { cluster, leader, follower, other } = await start();
   atOnce(cluster, cluster.mutate(other, put('before')));
   let isLost = true;
-  // The question gets lost, and the put does not.
+  // The request for the current revision is lost, but the put is not.
   cluster.onFrame = (to, frame) => {
     const isQuestion = to === leader && requestsIn(frame).includes('now');
     return isQuestion && isLost ? new Uint8Array(0) : frame;
@@ -235,7 +236,7 @@ test('a watch does not miss what its client puts next, though the leader dies be
   t.strictSame(watch.values, ['after']);
 });
 
-test('watches are created in the order in which they were asked for', async (t) => {
+test('watches are created in the order in which they were requested', async (t) => {
   const { cluster, follower } = await start();
   atOnce(cluster, cluster.mutate(follower, put('1')));
   const created: number[] = [];
@@ -251,7 +252,7 @@ test('watches are created in the order in which they were asked for', async (t) 
   t.strictSame(created, [0, 1, 2, 3]);
 });
 
-test('a follower that is far behind holds nobody up', async (t) => {
+test('a follower that is far behind does not delay responses', async (t) => {
   const { cluster, leader, follower } = await start();
   let isBlind = true;
   cluster.onFrame = (to, frame) =>
@@ -265,7 +266,7 @@ test('a follower that is far behind holds nobody up', async (t) => {
   t.equal(valueOf(atOnce(cluster, cluster.request(follower, get('stale')))), 'x');
 });
 
-test('an error in the work of a replica ends it, and is not taken for a bad frame', async (t) => {
+test('an internal error in a replica is fatal, and is not mistaken for a bad frame', async (t) => {
   const { cluster, follower } = await start();
   const { replica } = cluster.at(follower);
   replica.requests.pump = () => {
@@ -285,7 +286,7 @@ test('an error in the work of a replica ends it, and is not taken for a bad fram
   t.ok(isDefect(caught(() => cluster.settle())), 'the owner is told, whoever kept the first one to itself');
 });
 
-test('where rights are on, a replica that was removed passes nothing on', async (t) => {
+test('with authentication enabled, requests forwarded by a removed replica are rejected', async (t) => {
   const { cluster, leader, follower: removed } = await start();
   const admin = tokenIdOf('admin');
   const enable = { type: 'auth-enable', origin: NO_ORIGIN, name: 'admin', token: admin } as const;
@@ -321,7 +322,7 @@ test('where rights are on, a replica that was removed passes nothing on', async 
   t.match(answers.pop(), { type: 'error', code: 'KVD_UNAVAILABLE' }, 'its clients try another replica');
 });
 
-test('a follower that is far behind says so until it has caught up', async (t) => {
+test('a follower that is far behind reports that in its status until it has caught up', async (t) => {
   const { cluster, leader, follower } = await start();
   const status = () => cluster.at(follower).replica.status();
   const write = (slots: number): void => {

@@ -1,7 +1,7 @@
 /**
- * What happens to the work of a leader when another one takes over: values that only the old leader accepted,
- * requests that were forwarded to it or held for it, a disk that hangs. The tests move the replicas by hand,
- * because these cases take an hour or need an unlikely order of events.
+ * What happens to a leader's in-flight work when another leader takes over: values that only the old leader accepted,
+ * requests that were forwarded to it or held for it, a disk that hangs. The tests step the replicas manually, because
+ * these cases take an hour or need an unlikely order of events.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
@@ -38,10 +38,7 @@ function counterAt(cluster: HandCluster, id: ReplicaId): string {
   return Buffer.from(cluster.at(id).state.get(bytes('counter'))?.value ?? bytes('')).toString();
 }
 
-/**
- * Makes a leader that is cut off propose in `slots` slots. Returns the last put and COUNT, which share the
- * last slot.
- */
+/** Makes a partitioned leader propose in `slots` slots. Returns the last put and COUNT, which share the last slot. */
 function proposeAlone(
   cluster: HandCluster,
   leader: ReplicaId,
@@ -49,7 +46,7 @@ function proposeAlone(
 ): { readonly write: Answer; readonly count: Answer } {
   let write = cluster.mutate(leader, put('a'));
   cluster.settle();
-  // The leader opens another slot once as many commands wait as are under way.
+  // The leader opens another slot once as many commands are queued as are in flight.
   for (let underWay = 1; underWay < 2 ** (slots - 2); underWay *= 2) {
     for (let i = 0; i < underWay; i += 1) cluster.mutate(leader, put('a'));
     cluster.settle();
@@ -61,8 +58,8 @@ function proposeAlone(
 }
 
 /**
- * Waits until one of the other two leads after `first` was cut off. Returns the new leader, then the third
- * replica.
+ * Waits until one of the other two replicas is leader after `first` was partitioned. Returns the new leader, then the
+ * third replica.
  */
 function successors(cluster: HandCluster, first: ReplicaId): [second: ReplicaId, third: ReplicaId] {
   const others = cluster.others(first);
@@ -72,7 +69,7 @@ function successors(cluster: HandCluster, first: ReplicaId): [second: ReplicaId,
 }
 
 /**
- * Cuts off `second` and connects `first` to `third` again. `third` then leads and learns what `first` has
+ * Partitions `second` and reconnects `first` to `third`. `third` then becomes leader and learns what `first` has
  * accepted.
  */
 function letThirdLead(
@@ -89,7 +86,7 @@ function letThirdLead(
   return third;
 }
 
-test('proposals that a leader made alone after an idle hour end no lease or session of its successor early', async (t) => {
+test("proposals that a partitioned leader made after an idle hour do not expire its successor's leases or sessions early", async (t) => {
   const cluster = await HandCluster.start(await defaultOptions());
   const [first] = cluster.leaders() as [ReplicaId];
   cluster.done(cluster.mutate(first, put('x')));
@@ -122,7 +119,7 @@ test('proposals that a leader made alone after an idle hour end no lease or sess
   t.match(cluster.done(cluster.mutate(leader, { type: 'keep-alive', session }), left), { type: 'done' });
 });
 
-test('a proposal that a leader made alone is not applied again after its idempotency key is forgotten', async (t) => {
+test("a partitioned leader's proposal is not applied again after its idempotency key has expired", async (t) => {
   const cluster = await HandCluster.start(await defaultOptions());
   const [first] = cluster.leaders() as [ReplicaId];
   cluster.isolate(first);
@@ -138,7 +135,7 @@ test('a proposal that a leader made alone is not applied again after its idempot
   t.equal(counterAt(cluster, first), '1');
 });
 
-test('a follower refuses a held request if it slept for longer than idempotency keys are kept', async (t) => {
+test('a follower rejects a held request if it was suspended for longer than idempotency keys are retained', async (t) => {
   const cluster = await HandCluster.start(await defaultOptions());
   const [leader] = cluster.leaders() as [ReplicaId];
   const [follower] = cluster.others(leader) as [ReplicaId];
@@ -155,7 +152,7 @@ test('a follower refuses a held request if it slept for longer than idempotency 
   t.equal(counterAt(cluster, leader), '1');
 });
 
-test('a follower sends the requests of a silent leader to the next one as soon as there is one', async (t) => {
+test('a follower resends requests pending at an unresponsive leader as soon as there is a new leader', async (t) => {
   const cluster = await HandCluster.start(await defaultOptions());
   const [first] = cluster.leaders() as [ReplicaId];
   const others = cluster.others(first);
@@ -175,7 +172,7 @@ test('a follower sends the requests of a silent leader to the next one as soon a
   t.match(read.response, { type: 'entry' });
 });
 
-test('a deposed leader resends a request with an idempotency key to its successor, and no other', async (t) => {
+test('a deposed leader resends only requests with an idempotency key to its successor', async (t) => {
   const cluster = await HandCluster.start(await defaultOptions());
   const [first] = cluster.leaders() as [ReplicaId];
   cluster.isolate(first);
@@ -193,7 +190,7 @@ test('a deposed leader resends a request with an idempotency key to its successo
   t.match(write.response, { type: 'error', code: 'KVD_OUTCOME_UNKNOWN' });
 });
 
-test('a leader whose disk hangs hands over leadership, even soon after it was elected', async (t) => {
+test('a leader whose disk hangs transfers leadership, even soon after it was elected', async (t) => {
   const cluster = await HandCluster.start(await defaultOptions());
   cluster.pass(2_000);
   const [first] = cluster.leaders() as [ReplicaId];

@@ -1,11 +1,11 @@
-/** The log is kept for an archive that is away for a moment, and not for ever. */
+/** The log is retained for an archive that is briefly disconnected, but not indefinitely. */
 import { type Command, NO_ORIGIN } from '@kvd/protocol';
 import { test } from 'tap';
 import { startCast } from './support/cast.js';
 
 const PUT: Command = { type: 'put', origin: NO_ORIGIN, key: Buffer.from('k'), value: Buffer.from('v') };
 
-test('the log is cut later where somebody copies it, within a bound', async (t) => {
+test('log truncation is delayed, within a bound, on a replica whose log is being copied', async (t) => {
   const { cluster, leader, follower } = await startCast({ snapshotSlots: 10, alpha: 4 });
   const { replica } = cluster.at(follower);
   replica.logReadFrom = () => 20;

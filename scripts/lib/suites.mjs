@@ -27,7 +27,7 @@ const SHORT = [
   'test/processes/large-requests.test.ts',
   'test/processes/promises.test.ts',
   'packages/store/test/directory/memory-disk.test.ts',
-  'packages/store/test/recover/judge.test.ts',
+  'packages/store/test/recover/log-analysis.test.ts',
 ];
 
 /** All test files, from the root, with slashes. */

@@ -1,4 +1,6 @@
-/** Drills with five and nine replicas: their text output, bad usage, and what an interrupted drill leaves. */
+/**
+ * Drills with five and nine replicas, the text output of drills, usage errors, and cleanup after an interrupted drill.
+ */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
@@ -6,7 +8,7 @@ import path from 'node:path';
 import { test } from 'tap';
 import { kvctlBin, runProgram } from '../support/cluster.js';
 
-test('the text output of a drill tells what it did and what it found', async (t) => {
+test('the text output of a drill reports what it did and what it found', async (t) => {
   const dir = t.testdir();
   const args = ['drill', 'run', 'crash-two-of-five', '--duration', '2', '--clients', '4', '--seed', '5'];
   const { code, stdout, stderr } = await runProgram(kvctlBin, args, { env: { TMPDIR: dir } });
@@ -53,7 +55,7 @@ test('drill list explains every drill', async (t) => {
     t.match(JSON.parse(drill), { name: /^[a-z0-9-]+$/, about: /.{40}/, replicas: Number });
 });
 
-test('bad usage ends with exit code 2 and an explanation, before anything is started', async (t) => {
+test('a usage error exits with code 2 and an explanation, before anything is started', async (t) => {
   const cases: readonly [readonly string[], RegExp][] = [
     [['drill'], /say which/],
     [['drill', 'run'], /<names?\.*> is missing: kvctl drill run /],
@@ -75,7 +77,7 @@ test('bad usage ends with exit code 2 and an explanation, before anything is sta
   }
 });
 
-test('a drill that is ended by a signal leaves no process and no data', async (t) => {
+test('a drill that is terminated by a signal leaves no process and no data', async (t) => {
   const dir = t.testdir();
   const args = [kvctlBin, 'drill', 'run', 'pause-leader', '--replicas', '3', '--duration', '60'];
   const child = spawn(process.execPath, args, {
@@ -89,7 +91,7 @@ test('a drill that is ended by a signal leaves no process and no data', async (t
   while (!/the leader, paused/.test(told)) await once(child.stderr, 'data');
   const pids = processesOf(dir);
   t.equal(pids.length, 3, 'three replicas run');
-  // The signal that a program gets when its terminal window is closed.
+  // The signal that a process receives when its terminal window is closed.
   child.kill('SIGHUP');
   t.same(await once(child, 'exit'), [129, null]);
   while (processesOf(dir).length > 0) await new Promise((resolve) => setTimeout(resolve, 20));

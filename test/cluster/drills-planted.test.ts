@@ -29,7 +29,7 @@ interface Verdict {
 // Enough for all of these drills on a busy machine.
 root.setTimeout(900_000);
 
-test('crash-all finds lost writes if kvd answers before it syncs', async (t) => {
+test('crash-all detects lost writes if kvd responds before it syncs', async (t) => {
   const { line, page } = await runPlanted(
     t,
     'answer-before-sync',
@@ -42,7 +42,7 @@ test('crash-all finds lost writes if kvd answers before it syncs', async (t) => 
   t.ok(page.includes('What else is wrong'), 'the report shows what is wrong');
 });
 
-test('partition-leader finds stale reads if kvd answers reads without asking a quorum', async (t) => {
+test('partition-leader detects stale reads if kvd serves reads without contacting a quorum', async (t) => {
   const { line, page } = await runPlanted(
     t,
     'read-without-round',
@@ -59,15 +59,15 @@ test('partition-leader finds stale reads if kvd answers reads without asking a q
   t.equal(line.hashesEqual, true, 'the states are right, only answers are wrong');
 });
 
-test('flapping-link finds repeated writes if kvd forgets the results of mutations', async (t) => {
-  // Chance decides how many writes are under way when a link breaks: about four a second on an idle machine.
+test('flapping-link detects repeated writes if kvd forgets the results of mutations', async (t) => {
+  // The number of writes in flight when a link breaks is random: about four a second on an idle machine.
   const { line } = await runPlanted(t, 'forget-sessions', 'flapping-link', 8, (each) => each.repeated > 0);
   t.ok(line.repeated > 0, `${line.repeated} repeated: ${line.findings[0]}`);
-  // A repeated write can overwrite a later one, which is then lost. Whether that happens is chance, so it is
-  // not checked.
+  // A repeated write can overwrite a later one, which is then lost. Whether that happens is random, so it is not
+  // checked.
 });
 
-test('slow-follower finds states that differ if one replica applies a revision differently', async (t) => {
+test('slow-follower detects diverged states if one replica applies a revision differently', async (t) => {
   const { line } = await runPlanted(t, 'apply-local-choice', 'slow-follower');
   t.same(
     failed(line),
@@ -76,7 +76,7 @@ test('slow-follower finds states that differ if one replica applies a revision d
   );
 });
 
-test('slow-follower finds a wrong total in the bank if transactions are applied in part', async (t) => {
+test('slow-follower detects a wrong bank total if transactions are partially applied', async (t) => {
   const { line, page } = await runPlanted(t, 'txn-in-part', 'slow-follower');
   t.equal(line.bank.ok, false);
   // Only the first findings are listed. They come from the scans or from the history.
@@ -90,7 +90,7 @@ test('slow-follower finds a wrong total in the bank if transactions are applied 
   t.ok(page.includes('WRONG: not always 2,000 on 20 accounts'), 'the report says so');
 });
 
-test('watcher-moves finds missed events if a watch skips those between two connections', async (t) => {
+test('watcher-moves detects missed events if a watch skips those between two connections', async (t) => {
   const { line, page } = await runPlanted(t, 'watch-skips-change-over', 'watcher-moves');
   t.equal(line.watchers.ok, false);
   t.ok(line.findings.every((text) => /^watchers: .* it saw revision \d+ and missed \w+ /.test(text)));
@@ -98,17 +98,17 @@ test('watcher-moves finds missed events if a watch skips those between two conne
   t.ok(page.includes('WRONG: not all of them saw what the history says'), 'the report says so');
 });
 
-test("clock-jump finds leases that end early if cluster time follows the leader's wall clock", async (t) => {
+test("clock-jump detects leases that expire early if cluster time follows the leader's wall clock", async (t) => {
   const { line } = await runPlanted(t, 'lease-by-wall-clock', 'clock-jump');
   t.ok(failed(line).includes('no lease ends early, and each ends'));
 });
 
-test('lock-holder-paused finds writes of a former holder if the cluster ignores the fence of a lock', async (t) => {
+test("lock-holder-paused detects writes by a former holder if the cluster ignores a lock's fencing token", async (t) => {
   const { line } = await runPlanted(t, 'unfenced', 'lock-holder-paused');
   t.same(failed(line).sort(), ['only the holder of the lock writes', 'the paused holder is refused']);
 });
 
-test('watcher-moves finds a history that contradicts the answers, even if all watchers agree with it', async (t) => {
+test('watcher-moves detects a history that contradicts the responses, even if all watchers agree with it', async (t) => {
   const { line } = await runPlanted(t, 'another-history', 'watcher-moves');
   t.ok(line.findings.some((text) => /^history: 'put drill\/.* the history has 'delete drill\//.test(text)));
   t.same([line.watchers.ok, line.bank.ok, line.counter.ok], [true, true, true], 'nothing else is wrong');
@@ -122,8 +122,9 @@ test('a drill fails if its links were never disturbed or its bank never moved mo
 });
 
 /**
- * Runs a drill with the bug in every kvd, and asserts that it fails. A bug shows only by chance, and less
- * often on a busy machine. If the drill passes, or the bug `shows` in another way only, it is run again for twice as long.
+ * Runs a drill with the bug planted in every kvd, and asserts that it fails. A bug manifests only by chance, and less
+ * often on a busy machine. If the drill passes, or fails without the symptom that `shows` tests for, it is run again
+ * for twice as long.
  */
 async function runPlanted(
   t: Test,

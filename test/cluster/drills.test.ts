@@ -38,7 +38,7 @@ const NAMES = [
   'watcher-moves',
   'lock-holder-paused',
 ];
-/** Checks that only this drill makes. */
+/** The checks that are specific to each drill. */
 const OWN_CHECKS: Readonly<Record<string, readonly string[]>> = {
   'crash-leader': ['another one leads'],
   'rolling-restart': ['replicas stop in order'],
@@ -159,7 +159,7 @@ test('drill run all runs every drill and leaves only the report', (t) => {
   t.end();
 });
 
-test('the report is one page that loads nothing else', (t) => {
+test('the report is a single self-contained page', (t) => {
   const page = readFileSync(report, 'utf8');
   for (const name of NAMES) t.ok(page.includes(`id="${name}">`), name);
   t.notMatch(
@@ -176,7 +176,7 @@ function isDone({ verdict }: Line): boolean {
   return verdict !== 'skipped';
 }
 
-/** A drill may be skipped only because it needs a small disk, which takes root to make. */
+/** A drill may be skipped only because it needs a small disk, and creating one requires root. */
 function mayBeSkipped(name: string): boolean {
   return name === 'disk-full' && process.getuid?.() !== 0;
 }

@@ -1,4 +1,6 @@
-/** How long writes stop when the leader ends. The limits hold on a machine that does nothing else. */
+/**
+ * Failover time: how long writes are unavailable when the leader fails. The limits assume an otherwise idle machine.
+ */
 import { test } from 'tap';
 import { startCluster } from '../support/cluster.js';
 import { assertNothingLost, Writers } from '../support/writers.js';
@@ -6,7 +8,7 @@ import { assertNothingLost, Writers } from '../support/writers.js';
 const LEADER_KILLS = 10;
 const FAILOVER_MS_MAX = 2_000;
 
-test('writes go on within 2 s each time the leader is killed', async (t) => {
+test('writes resume within 2 s each time the leader is killed', async (t) => {
   const cluster = await startCluster({ replicas: 5 });
   t.teardown(() => cluster.close());
   const writers = new Writers(cluster, 8);
@@ -16,7 +18,7 @@ test('writes go on within 2 s each time the leader is killed', async (t) => {
     await cluster.waitFor('writes before the kill', () => writers.firstAfter(0));
     await cluster.kill(leader);
     const killedMs = performance.now();
-    // An acknowledgement from before the kill may still arrive for a moment.
+    // An acknowledgment sent before the kill may still arrive shortly after it.
     await cluster.leader();
     const nextMs = await cluster.waitFor('a write after the kill', () => writers.firstAfter(killedMs));
     gaps.push(longestGap(writers.acknowledgedAt, killedMs, nextMs));
@@ -30,7 +32,7 @@ test('writes go on within 2 s each time the leader is killed', async (t) => {
   t.same(writers.errors, [], 'no writer saw an error: the client retried by itself');
 });
 
-test('a follower answers every HTTP write while the leader is killed, paused or stopped', async (t) => {
+test('a follower serves every HTTP write while the leader is killed, paused or stopped', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const put = async (id: number, value: number): Promise<Response> =>
@@ -65,7 +67,7 @@ test('a follower answers every HTTP write while the leader is killed, paused or 
   t.equal((await fetch(`http://${cluster.address(1)}/v1/status`)).status, 200);
 });
 
-test('a leader that is stopped says of every write whether it was done', async (t) => {
+test('a leader that is stopped gracefully reports a definite outcome for every write', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const leader = await cluster.leader();
@@ -92,7 +94,7 @@ test('a leader that is stopped says of every write whether it was done', async (
   );
 });
 
-/** The longest time without an acknowledgement that touches the kill. */
+/** The longest interval without an acknowledgment around the time of the kill. */
 function longestGap(acknowledgedAt: readonly number[], killedMs: number, nextMs: number): number {
   const around = acknowledgedAt.filter((at) => at > killedMs - 1_000 && at <= nextMs + 500);
   let longest = nextMs - killedMs;

@@ -1,14 +1,11 @@
-/**
- * A leader that is slow, but not slow enough for others to start an election, hands over leadership by
- * itself.
- */
+/** A leader that is slow, but not slow enough for others to start an election, transfers leadership on its own. */
 import { setTimeout as lasting } from 'node:timers/promises';
 import { test } from 'tap';
 import { startCluster, type TestCluster } from '../support/cluster.js';
 import { assertNothingLost, letRun, Writers } from '../support/writers.js';
 
 const SLOW_LEADER_MS = 300;
-/** Leadership is not handed over again within this time; see leader-health.ts. */
+/** Leadership is not transferred again within this time; see leader-health.ts. */
 const HOLD_MS = 12 * SLOW_LEADER_MS;
 /** Far longer than a busy machine delays the other replicas. */
 const STALL_MS = 800;
@@ -18,10 +15,10 @@ const ELECTION_TIMEOUT_MS = 3_000;
 const FLAGS = [`--slow-leader-ms=${SLOW_LEADER_MS}`, `--election-timeout-ms=${ELECTION_TIMEOUT_MS}`];
 /** On a busy machine, a leader that is stopped most of the time may notice late that it is slow. */
 const PATIENCE_MS = 90_000;
-/** Stalls after leadership moved. */
+/** The number of further stalls after the leadership transfer. */
 const MORE_STALLS = 6;
 
-/** Stops and continues the process of a replica again and again, like a host with too much to do. */
+/** Repeatedly pauses and resumes a replica's process, like an overloaded host. */
 class Stalls {
   count = 0;
   private readonly ended: Promise<void>;
@@ -50,7 +47,7 @@ class Stalls {
   }
 }
 
-test('a leader that stalls again and again hands over leadership and does not get it back', async (t) => {
+test('a leader that stalls repeatedly transfers leadership and does not regain it', async (t) => {
   const cluster = await startCluster({ replicas: 3, flags: FLAGS });
   const writers = new Writers(cluster, 2);
   let stalls: Stalls | null = null;
@@ -92,7 +89,7 @@ test('a leader that stalls again and again hands over leadership and does not ge
   t.same(writers.errors, [], 'no writer saw an error');
 });
 
-/** The last log event in which the leader handed over because it was slow. */
+/** The last log event in which the leader transferred leadership because it was slow. */
 function handedOver(log: string): Record<string, unknown> | undefined {
   const line = log.split('\n').findLast((each) => each.includes('"event":"slow-leader"'));
   return line === undefined ? undefined : (JSON.parse(line) as Record<string, unknown>);

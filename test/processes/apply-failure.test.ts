@@ -1,6 +1,6 @@
 /**
- * A planted bug makes apply throw on real replicas. They must say so, and the procedure of docs/RECOVERY.md must bring
- * the cluster back with everything except the failing command.
+ * A planted bug makes apply throw on real replicas. They must report it, and the procedure of docs/RECOVERY.md must
+ * recover the cluster with everything except the failing command.
  */
 import { connect } from '@kvd/client';
 import type { ReplicaStatus } from '@kvd/replica';
@@ -79,7 +79,7 @@ test('three replicas report a failing command, and the procedure of the manual l
   await kv.put('shop/acknowledged', '1');
   await kv.put('shop/unwanted', '1');
 
-  // The requests of one turn share a slot. None of them is answered.
+  // Requests of one event loop iteration share a slot. None of them gets a response.
   const sent = [kv.put('shop/before', '2'), kv.put('poison/cart', SECRET_VALUE), kv.put('shop/after', '3')];
   const outcomes = Promise.allSettled(sent);
   const failures = await Promise.all(cluster.ids.map((id) => untilStuck(cluster, id, admin)));
@@ -217,7 +217,7 @@ test('a retry of the skipped request gets an error, and does not stop the new cl
   t.equal((await request(cluster, 1, '/v1/kv/other', '', { method: 'PUT', body: 'y' })).status, 200);
 });
 
-test('a replica that alone has the bug takes a snapshot, and does not blame its disk', async (t) => {
+test('when only one replica has the bug, it installs a snapshot and reports no disk damage', async (t) => {
   const env: NodeJS.ProcessEnv = {};
   const cluster = await startCluster({ replicas: 3, env });
   t.teardown(() => cluster.close());

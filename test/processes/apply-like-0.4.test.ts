@@ -1,6 +1,6 @@
 /**
- * During a rolling upgrade, replicas of 0.4.0 and of today apply the same log. Both state machines get the same random
- * commands for queues here, malformed records included, and must agree after each slot.
+ * During a rolling upgrade, replicas of 0.4.0 and of the current release apply the same log. Here both state machines
+ * get the same random queue commands, malformed records included, and must agree after each slot.
  */
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -66,7 +66,10 @@ const KINDS = [
   'offline',
 ];
 
-/** Draws the commands of one run. Each run uses `paused` or its alias, not both: 0.4.0 has no defined result for that. */
+/**
+ * Generates the random commands of one run. Each run uses `paused` or its alias, not both: 0.4.0 has no defined result
+ * for that.
+ */
 function commandsFor(random: () => number, leader: KvState, leases: readonly number[]) {
   const pick = <T>(items: readonly T[]): T => items[Math.floor(random() * items.length)] as T;
   const slash = pick(['', '', '/']);
@@ -134,7 +137,7 @@ async function reload(state: KvState): Promise<void> {
     );
 }
 
-test('below version 7, queues are applied exactly as 0.4.0 applies them', {
+test('below cluster version 7, queue commands are applied exactly as 0.4.0 applies them', {
   skip,
   timeout: 600_000,
 }, async (t) => {
@@ -168,13 +171,13 @@ test('below version 7, queues are applied exactly as 0.4.0 applies them', {
       try {
         commands = [encodeCommand(command)];
       } catch {
-        // It names a key twice.
+        // The command contains the same key twice.
         commands = [];
       }
       const bytes = encodeBatch({ ballot: { counter: 1, replicaId: 1 }, clusterMs, wallMs, commands });
       const found = await apply(current, slot, bytes);
       const expected = await apply(old, slot, bytes).catch(() => null);
-      // 0.4.0 does not survive this entry.
+      // 0.4.0 throws on this entry.
       if (expected === null) break;
       const [result] = expected.results;
       if (result?.type === 'lease') leases.push(result.lease);

@@ -1,14 +1,14 @@
-/** An archive that is away for longer than the log of the replicas lasts. */
+/** An archiver that is down for longer than the replicas retain their log. */
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'tap';
 import { Archiver, contentOf, restored } from '../support/archiver.js';
 import { startCluster } from '../support/cluster.js';
 
-/** The log lasts for ten times as many slots for archives. */
+/** The log is retained for ten times as many slots for archives. */
 const SLOTS = 20;
 
-test('an archive that was killed and is away for long, through a rollout, misses nothing', async (t) => {
+test('an archiver that is killed and stays down for a long time, through a rolling restart, misses nothing', async (t) => {
   const flags = ['--snapshot-slots', String(SLOTS), '--alpha', '16'];
   const cluster = await startCluster({ replicas: 3, flags });
   t.teardown(() => cluster.close());

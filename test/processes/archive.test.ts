@@ -1,6 +1,6 @@
 /**
- * An archive through many kills and leader changes, and twenty moments of it; keys that are put back; TLS. The quick tests
- * are in packages/kvctl/test/archive.test.ts.
+ * Archiving through many kills and leader changes, with twenty point-in-time restores; restoring keys; TLS. The quick
+ * tests are in packages/kvctl/test/archive.test.ts.
  */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -22,14 +22,14 @@ import { freePorts } from '../support/ports.js';
 import { testSeed } from '../support/random.js';
 import { releasedProgram } from '../support/released.js';
 
-test('an archive that is killed again and again under load has every revision', async (t) => {
+test('an archive has every revision although the archiver is killed repeatedly under load', async (t) => {
   await tellArchiveStory(t, { seed: testSeed(), kills: 8, revisions: 10, writes: 400 });
 });
 
 const RELEASE = '293d463';
 const released = releasedProgram(RELEASE);
 
-test('an archive goes on through a rolling upgrade under load', {
+test('archiving continues through a rolling upgrade under load', {
   skip: released === null && `the history of this checkout does not reach back to ${RELEASE}`,
 }, async (t) => {
   const upgraded = new Set<number>();
@@ -69,7 +69,7 @@ test('an archive goes on through a rolling upgrade under load', {
   }
 });
 
-test('a folder of keys is put back from an archive or a backup, and nothing else changes', async (t) => {
+test('the keys under a prefix are restored from an archive or a backup, and nothing else changes', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
@@ -135,7 +135,7 @@ test('a folder of keys is put back from an archive or a backup, and nothing else
     t.equal((await kvctl('restore-keys', 'shop/', ...words)).code, 2, words.join(' '));
 });
 
-test('by TLS, with a token that may take backups and nothing else', async (t) => {
+test('archiving works over TLS, with a token that has only the backup permission', async (t) => {
   const directory = localClusterDirectory(t);
   const [port = 0] = await freePorts(1);
   const up = ['cluster', 'up', '--dir', directory, '--replicas', '1', '--port', String(port), '--secure'];

@@ -36,7 +36,7 @@ function json(t: Test, ran: Ran): Record<string, unknown> {
   return JSON.parse(ran.stdout) as Record<string, unknown>;
 }
 
-/** Puts one new key after another, and notes the revision of each acknowledged put. */
+/** Puts one new key after another, and records the revision of each acknowledged put. */
 class Puts {
   readonly acknowledged = new Map<string, number>();
   private stopping = false;
@@ -102,7 +102,7 @@ test('a backup taken under load restores every write up to its revision, and no 
     const size = puts.acknowledged.size;
     await until(() => puts.acknowledged.size > size + 300, 'more writes');
     const before = Math.max(...puts.acknowledged.values());
-    // A lease makes no revision, but the backup must have it all the same.
+    // Granting a lease creates no revision, but the backup must still contain it.
     await kvctl(cluster.endpoints, 'lease', 'grant', '3600');
     leases += 1;
     const saved = json(t, await kvctl([cluster.address(id)], 'snapshot', 'save', file, '--overwrite'));
@@ -128,7 +128,7 @@ test('a backup taken under load restores every write up to its revision, and no 
   t.equal(said['contentHash'], saved['contentHash'], 'the hash is that of the backup');
   t.not(said['clusterId'], saved['clusterId']);
 
-  // The new cluster replaces the old one at the same addresses, and no client is told.
+  // The new cluster replaces the old one at the same addresses, without notifying any client.
   await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
   moveIn(cluster, restored);
   await Promise.all(cluster.ids.map((id) => cluster.start(id)));
@@ -168,7 +168,7 @@ test('a backup taken under load restores every write up to its revision, and no 
     t.equal(await kv.get('from the past'), undefined);
   });
 
-  await t.test('revisions go on, and leases and idempotency keys are kept', async (t) => {
+  await t.test('revisions keep increasing, and leases and idempotency keys are preserved', async (t) => {
     t.ok((await kv.put('new', '1')).revision > revision + REVISION_STEP);
     t.match(json(t, await kvctl(cluster.endpoints, 'lease', 'show', String(lease))), { lease });
     t.equal((await kv.get('leased'))?.text(), 'still here');
@@ -193,7 +193,7 @@ test('a backup taken under load restores every write up to its revision, and no 
   });
 });
 
-test('a restore that is killed half-way leaves no directory that starts as a cluster', async (t) => {
+test('a restore that is killed halfway leaves no directory that starts as a cluster', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
@@ -235,7 +235,7 @@ test('a restore that is killed half-way leaves no directory that starts as a clu
   t.match(again, { code: 4, stderr: /KVCTL_BACKUP_NOT_EMPTY/ });
 });
 
-test('a file that is truncated, altered or no backup is refused, and nothing is written', async (t) => {
+test('a file that is truncated, altered or not a backup is rejected, and nothing is written', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const file = path.join(cluster.dir, 'whole.backup');
@@ -284,7 +284,7 @@ test('the commands of docs/BACKUP.md work as written', async (t) => {
   for (const typed of typedIn('docs/BACKUP.md')) {
     // Commands that need another tool are not tested.
     if (typed.includes('zstd')) continue;
-    // The archive has no moment before now.
+    // The archive contains no earlier point in time.
     const command = typed.replace(/--at \S+/, '--revision 1');
     if (command.startsWith('bin/kvctl archive run')) {
       const run = spawn('sh', ['-c', `exec ${command}`], { cwd: directory, env, stdio: 'ignore' });
@@ -327,7 +327,7 @@ function hasBackup(directory: string): boolean {
 function typedIn(document: string): string[] {
   const text = readFileSync(path.join(root, document), 'utf8');
   return [...text.matchAll(/^```sh\n([\s\S]*?)^```$/gm)].flatMap(([, block = '']) =>
-    // A command may go on in the next line.
+    // A command may continue on the next line.
     block.trim().split(/(?<!&&)\n/),
   );
 }

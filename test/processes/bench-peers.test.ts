@@ -75,7 +75,7 @@ function processesIn(directory: string): number {
   }).length;
 }
 
-t.test('systems that are not installed are reported and left out, and kvd is measured alone', async (t) => {
+t.test('systems that are not installed are reported and skipped, and only kvd is measured', async (t) => {
   const short = ['--rounds', '1', '--seconds', '1', '--warm-up', '0'];
   const { code, stdout, stderr } = await run(t, ['--only', 'put', ...short, '-o', 'json']);
   t.equal(code, 0, stderr);
@@ -110,7 +110,7 @@ t.test('systems that are not installed are reported and left out, and kvd is mea
   t.same(readdirSync(t.testdirName), [], 'its temporary files are removed');
 });
 
-t.test('Ctrl-C ends the benchmark and all of its processes, and removes its files', async (t) => {
+t.test('Ctrl-C stops the benchmark and all of its processes, and removes its files', async (t) => {
   const directory = t.testdir({});
   const child = start(directory, ['--only', 'put', '--seconds', '600']);
   t.teardown(() => child.kill('SIGTERM'));
@@ -139,7 +139,7 @@ t.test('a system that does not start is reported with the last line that it prin
   );
 });
 
-t.test('unknown systems, unknown options and bad numbers are bad usage', async (t) => {
+t.test('unknown systems, unknown options and invalid numbers are usage errors', async (t) => {
   const wrong = [
     ['--only', 'mysql'],
     ['--rounds', '0'],

@@ -1,6 +1,6 @@
 /**
- * `kvctl bench` on real replicas: every workload, closed and open loop, what it leaves, and how it ends when
- * it is interrupted or loses its quorum.
+ * `kvctl bench` on real replicas: every workload, closed and open loop, cleanup, and how it exits when it is
+ * interrupted or the cluster loses its quorum.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -51,7 +51,7 @@ function sum(errors: Readonly<Record<string, number>>): number {
   return Object.values(errors).reduce((total, count) => total + count, 0);
 }
 
-t.test('every workload runs as many operations as asked for, without errors', async (t) => {
+t.test('every workload runs the requested number of operations, without errors', async (t) => {
   const kinds: Readonly<Record<string, readonly string[]>> = {
     put: ['put'],
     get: ['get'],
@@ -92,7 +92,7 @@ t.test('every workload runs as many operations as asked for, without errors', as
   t.equal(await keysLeft(), 0, 'no key is left');
 });
 
-t.test('watch: every watcher has an event for every put', async (t) => {
+t.test('watch: every watcher receives an event for every put', async (t) => {
   const report = await bench(['watch', '--count', String(COUNT), '--watchers', '5', '--connections', '2']);
   t.match(report, { count: COUNT * 5, watchers: 5, watchersBehind: 0, absent: 0 });
   t.match(report.operations, { put: { count: COUNT, errors: {} }, event: { count: COUNT * 5, errors: {} } });
@@ -127,7 +127,7 @@ t.test(
   },
 );
 
-t.test('without -o json the report is text for people', async (t) => {
+t.test('without -o json the report is human-readable text', async (t) => {
   const { code, stdout, stderr } = await kvctl([
     'bench',
     'put',
@@ -172,7 +172,7 @@ async function startBench(
   };
 }
 
-t.test('Ctrl-C ends a benchmark early: it reports what it measured and removes its keys', async (t) => {
+t.test('Ctrl-C stops a benchmark early: it reports what it measured and removes its keys', async (t) => {
   const running = await startBench(t, []);
   const { code, stdout } = await running.interrupt();
   t.equal(code, 130, 'the exit code that shells use for Ctrl-C');
@@ -183,7 +183,7 @@ t.test('Ctrl-C ends a benchmark early: it reports what it measured and removes i
 });
 
 t.test(
-  'a benchmark without a quorum counts the errors, and says which keys it could not remove',
+  'a benchmark without a quorum counts the errors, and reports which keys it could not remove',
   async (t) => {
     const running = await startBench(t, ['--timeout', '1000', '--in-flight', '4']);
     await Promise.all([cluster.kill(1), cluster.kill(2)]);

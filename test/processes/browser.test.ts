@@ -1,4 +1,7 @@
-/** A real browser: which pages can use a replica that listens on the machine where the browser runs. */
+/**
+ * Origin checks (CSRF, DNS rebinding) in a real browser: which pages can use a replica that listens on the browser's
+ * machine.
+ */
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
 import { join } from 'node:path';
@@ -7,7 +10,7 @@ import { Browser, NO_BROWSER, type Page } from '../support/browser.js';
 import { http, KvdProcess, untilReady } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
 
-/** A server of pages that are not of kvd. */
+/** Serves pages that do not belong to kvd. */
 async function servePages(port: number): Promise<Server> {
   const server = createServer((_request, response) => {
     response.writeHead(200, { 'Content-Type': 'text/html', Connection: 'close' }).end('<p>a page</p>');
@@ -22,7 +25,10 @@ async function closed(server: Server): Promise<void> {
   await once(server.close(), 'close');
 }
 
-/** What a page gets when it tries everything that pages can do. `name` is that of the key that it writes. */
+/**
+ * A script that tries every kind of request that a page can make, and returns the results. `name` is the key that it
+ * writes.
+ */
 function attempts(replica: string, name: string): string {
   const txn = `{"then":[{"put":{"key":"${name}-form","value":"forged"}}]}`;
   return `(async () => {
@@ -53,7 +59,9 @@ function attempts(replica: string, name: string): string {
   })()`;
 }
 
-test('only pages of a replica, and those it allows, can use it', { skip: NO_BROWSER }, async (t) => {
+test("only a replica's own pages and those of allowed origins can use it", {
+  skip: NO_BROWSER,
+}, async (t) => {
   const [port = 0, foreignPort = 0, allowedPort = 0] = await freePorts(3);
   const own = `127.0.0.1:${port}`;
   const browser = new Browser(t, ['rebound.test']);
@@ -61,7 +69,7 @@ test('only pages of a replica, and those it allows, can use it', { skip: NO_BROW
   const allowedPages = await servePages(allowedPort);
   t.teardown(() => Promise.all([closed(foreignPages), closed(allowedPages)]));
 
-  // Its name leads to another server first, and then to the replica.
+  // DNS rebinding: the page's host name leads to another server first, and then to the replica.
   const pagesBefore = await servePages(port);
   const rebound = await browser.open(`http://rebound.test:${port}/`);
   await closed(pagesBefore);
@@ -83,7 +91,7 @@ test('only pages of a replica, and those it allows, can use it', { skip: NO_BROW
   };
   const foreign = await browser.open(`http://127.0.0.1:${foreignPort}/`);
   t.strictSame(await tries(foreign, own, 'foreign'), nothing, 'a page of another origin');
-  // The browser lets this page read the refusals.
+  // The browser lets this page read the error responses.
   t.match(
     await tries(rebound, `rebound.test:${port}`, 'rebound'),
     { ...nothing, read: /^403 .*--allow-host rebound\.test/, revision: null, write: 403 },

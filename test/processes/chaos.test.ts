@@ -1,5 +1,5 @@
 /**
- * Clusters keep working while the roles of their replicas fail on purpose and two replicas compete for
+ * Clusters keep working while failures are injected into the Paxos roles of their replicas and two replicas compete for
  * leadership.
  */
 import { type Test, test } from 'tap';

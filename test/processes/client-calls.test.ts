@@ -1,4 +1,4 @@
-/** The client does what a call asks for, or says that it does not. At a follower of real replicas. */
+/** The client either honors every option of a call or rejects the call. Runs against a follower of a real cluster. */
 import { tracingChannel } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
@@ -21,70 +21,76 @@ const loose = (options: object): never => options as never;
 const textsOf = async (prefix: string): Promise<string[]> =>
   (await kv.list({ prefix })).map((entry) => `${entry.key}=${entry.text()}`);
 
-t.test('conditions and bounds that a call cannot keep are refused, and nothing is done', async (t) => {
-  await kv.put('r/a', '1');
-  const lock = await kv.lock.acquire('refusing');
-  const mirror = await kv.mirror({ prefix: 'r/' });
-  const journal = kv.journal('refusing');
-  await journal.append('first');
-  const before = await kv.revision();
-  const calls: (() => unknown)[] = [
-    () => kv.put('r/a', '2', loose({ revision: 1 })),
-    () => kv.put('r/a', '2', loose({ ifAbsent: true, revision: 1 })),
-    () => kv.delete('r/a', loose({ revision: 1 })),
-    () => kv.delete(loose({ prefix: 'r/', limit: 1 })),
-    () => kv.delete(loose({ prefix: 'r/', ifRevision: 1 })),
-    () => kv.delete({ prefix: 'r/' }, { ifUnchanged: undefined }),
-    () => kv.delete({ prefix: 'r/' }, loose({ dryRun: true })),
-    () => kv.deleteRange({ prefix: 'r/' }, loose({ to: 'r/a' })),
-    () => kv.deleteRange(loose({ prefix: 'r/', form: 'r/b' })),
-    () => kv.add('r/a', 1, loose({ ifRevision: 1 })),
-    () => kv.add('r/a', 1, loose({ lease: 1 })),
-    () =>
-      kv
-        .txn()
-        .then(op.delete('r/a'))
-        .commit(loose({ ifAbsent: true })),
-    () => kv.transact(loose({ compare: [compare.absent('r/a')], success: [op.delete('r/a')] })),
-    ...[
-      op.put('r/a', '2', loose({ ifAbsent: true })),
-      op.deleteRange(loose({ prefix: 'r/', limit: 1 })),
-      Reflect.apply(op.delete, null, ['r/a', { ifRevision: 1 }]) as TxnOperation,
-      Reflect.apply(op.get, null, ['r/a', { revision: 1 }]) as TxnOperation,
-    ].flatMap((operation) => [
-      () => kv.txn().then(operation).commit(),
-      () => kv.txn().else(operation).commit(),
-    ]),
-    () => lock.delete(loose({ prefix: 'r/', limit: 1 })),
-    () => journal.append('second', loose({ ifRevision: 1 })),
-    () => journal.trim(loose({ before: 2, after: 1 })),
-    () => journal.read(loose({ limit: 1 })).next(),
-    () => kv.count(loose({ prefix: 'r/', limit: 1 })),
-    () => kv.list(loose({ key: 'r/a' })),
-    () => kv.history(loose({ revision: 1 })).next(),
-    () => kv.watch(loose({ prefix: 'r/', revision: 1 })),
-    () => mirror.sync(loose({ revision: 1 })),
-    () => kv.election('refusing').leader(loose({ limit: 1 })),
-  ];
-  for (const call of calls) await t.rejects((async () => call())(), REFUSED, String(call));
-  t.equal(await kv.revision(), before);
-  mirror.close();
-  await lock.release();
-});
+t.test(
+  'conditions and limits that a call does not support are rejected, and nothing is written',
+  async (t) => {
+    await kv.put('r/a', '1');
+    const lock = await kv.lock.acquire('refusing');
+    const mirror = await kv.mirror({ prefix: 'r/' });
+    const journal = kv.journal('refusing');
+    await journal.append('first');
+    const before = await kv.revision();
+    const calls: (() => unknown)[] = [
+      () => kv.put('r/a', '2', loose({ revision: 1 })),
+      () => kv.put('r/a', '2', loose({ ifAbsent: true, revision: 1 })),
+      () => kv.delete('r/a', loose({ revision: 1 })),
+      () => kv.delete(loose({ prefix: 'r/', limit: 1 })),
+      () => kv.delete(loose({ prefix: 'r/', ifRevision: 1 })),
+      () => kv.delete({ prefix: 'r/' }, { ifUnchanged: undefined }),
+      () => kv.delete({ prefix: 'r/' }, loose({ dryRun: true })),
+      () => kv.deleteRange({ prefix: 'r/' }, loose({ to: 'r/a' })),
+      () => kv.deleteRange(loose({ prefix: 'r/', form: 'r/b' })),
+      () => kv.add('r/a', 1, loose({ ifRevision: 1 })),
+      () => kv.add('r/a', 1, loose({ lease: 1 })),
+      () =>
+        kv
+          .txn()
+          .then(op.delete('r/a'))
+          .commit(loose({ ifAbsent: true })),
+      () => kv.transact(loose({ compare: [compare.absent('r/a')], success: [op.delete('r/a')] })),
+      ...[
+        op.put('r/a', '2', loose({ ifAbsent: true })),
+        op.deleteRange(loose({ prefix: 'r/', limit: 1 })),
+        Reflect.apply(op.delete, null, ['r/a', { ifRevision: 1 }]) as TxnOperation,
+        Reflect.apply(op.get, null, ['r/a', { revision: 1 }]) as TxnOperation,
+      ].flatMap((operation) => [
+        () => kv.txn().then(operation).commit(),
+        () => kv.txn().else(operation).commit(),
+      ]),
+      () => lock.delete(loose({ prefix: 'r/', limit: 1 })),
+      () => journal.append('second', loose({ ifRevision: 1 })),
+      () => journal.trim(loose({ before: 2, after: 1 })),
+      () => journal.read(loose({ limit: 1 })).next(),
+      () => kv.count(loose({ prefix: 'r/', limit: 1 })),
+      () => kv.list(loose({ key: 'r/a' })),
+      () => kv.history(loose({ revision: 1 })).next(),
+      () => kv.watch(loose({ prefix: 'r/', revision: 1 })),
+      () => mirror.sync(loose({ revision: 1 })),
+      () => kv.election('refusing').leader(loose({ limit: 1 })),
+    ];
+    for (const call of calls) await t.rejects((async () => call())(), REFUSED, String(call));
+    t.equal(await kv.revision(), before);
+    mirror.close();
+    await lock.release();
+  },
+);
 
-t.test('harmless options are shared between calls, and count beside a prefix', async (t) => {
-  const shared = { timeoutMs: 20_000, principal: 'tidy', consistency: 'linearizable', revision: undefined };
-  await kv.put('s/a', '1', loose(shared));
-  t.equal((await kv.get('s/a', loose(shared)))?.text(), '1');
-  t.equal(['s/b', 's/c'].map(op.delete).length, 2);
-  const { revision } = await kv.delete(loose({ prefix: 's/', reason: 'spring' }), loose(shared));
-  t.match((await kv.history({ fromRevision: revision }).next()).value, {
-    principal: 'tidy',
-    reason: 'spring',
-  });
-});
+t.test(
+  'harmless options can be shared between calls, and also take effect when passed together with a prefix',
+  async (t) => {
+    const shared = { timeoutMs: 20_000, principal: 'tidy', consistency: 'linearizable', revision: undefined };
+    await kv.put('s/a', '1', loose(shared));
+    t.equal((await kv.get('s/a', loose(shared)))?.text(), '1');
+    t.equal(['s/b', 's/c'].map(op.delete).length, 2);
+    const { revision } = await kv.delete(loose({ prefix: 's/', reason: 'spring' }), loose(shared));
+    t.match((await kv.history({ fromRevision: revision }).next()).value, {
+      principal: 'tidy',
+      reason: 'spring',
+    });
+  },
+);
 
-t.test('ifUnchanged holds a key to what was seen, also if that was nothing', async (t) => {
+t.test('ifUnchanged requires the key to be as it was read, including when it was absent', async (t) => {
   const lock = await kv.lock.acquire('unchanged');
   for (const [key, writer] of [
     ['u/plain', kv],
@@ -108,7 +114,7 @@ t.test('ifUnchanged holds a key to what was seen, also if that was nothing', asy
   await lock.release();
 });
 
-t.test('values are read as JSON wherever they are given', async (t) => {
+t.test('values can be parsed as JSON wherever they are returned', async (t) => {
   const { revision } = await kv.put('j/a', '{"on":true}');
   await kv.journal('json').append('[1]');
   await kv.delete('j/a');
@@ -122,7 +128,7 @@ t.test('values are read as JSON wherever they are given', async (t) => {
   t.throws(() => plain?.json(), { name: 'SyntaxError', message: /'j\/b' is no JSON/ });
 });
 
-t.test('a list has at most 10,000 entries, unless it has a limit', async (t) => {
+t.test('list() returns at most 10,000 entries unless a limit is given', async (t) => {
   for (let part = 0; part < 10; part++)
     await kv
       .txn()
@@ -134,11 +140,11 @@ t.test('a list has at most 10,000 entries, unless it has a limit', async (t) => 
   t.equal((await kv.list({ prefix: 'l/', limit: 20_000 })).length, 10_001);
 });
 
-t.test('a folder is put back as it was at a revision or a time', async (t) => {
+t.test('a prefix is restored to its state at a revision or a time', async (t) => {
   await kv.put('f/a', '1');
   const { revision } = await kv.put('f/b', '2');
   const { wallMs = 0 } = (await kv.history({ fromRevision: revision }).next()).value ?? {};
-  // The log has no finer time than the leader's ticks.
+  // Timestamps in the log have the resolution of the leader's ticks.
   const isLater = async (): Promise<boolean> => {
     const fromRevision = (await kv.put('tick', '')).revision;
     return ((await kv.history({ fromRevision }).next()).value?.wallMs ?? 0) > wallMs + 200;
@@ -169,22 +175,25 @@ t.test('a folder is put back as it was at a revision or a time', async (t) => {
   t.same(await textsOf('f/'), ['f/a=1', 'f/b=2']);
 });
 
-t.test('an error names the function that waited for it, and what was no text', async (t) => {
-  const calls = [
-    () => kv.put('e', '', { lease: 12_345 }),
-    () => kv.get('e', { revision: 2 ** 40 }),
-    () => kv.lease.revoke(12_345),
-  ];
-  async function theProgram(call: () => Promise<unknown>): Promise<void> {
-    await call();
-  }
-  for (const call of calls)
-    t.match(await theProgram(call).catch((error: KvdError) => error.stack), /theProgram/);
-  await t.rejects(kv.put('e', loose({})), { message: /^the value must be/ });
-  await t.rejects(kv.put(loose({}), ''), { message: /^the key must be/ });
-});
+t.test(
+  "an error's stack includes the awaiting function, and an argument error names the invalid argument",
+  async (t) => {
+    const calls = [
+      () => kv.put('e', '', { lease: 12_345 }),
+      () => kv.get('e', { revision: 2 ** 40 }),
+      () => kv.lease.revoke(12_345),
+    ];
+    async function theProgram(call: () => Promise<unknown>): Promise<void> {
+      await call();
+    }
+    for (const call of calls)
+      t.match(await theProgram(call).catch((error: KvdError) => error.stack), /theProgram/);
+    await t.rejects(kv.put('e', loose({})), { message: /^the value must be/ });
+    await t.rejects(kv.put(loose({}), ''), { message: /^the key must be/ });
+  },
+);
 
-t.test('each call is told once on the tracing channel', async (t) => {
+t.test('each call is published once on the tracing channel', async (t) => {
   const told: TracedRequest[] = [];
   const onEnd = (request: unknown): void => void told.push(request as TracedRequest);
   const { asyncEnd } = tracingChannel('kvd:request');
@@ -202,7 +211,7 @@ t.test('each call is told once on the tracing channel', async (t) => {
   t.equal(told.length, 3);
 });
 
-t.test('connect() says that it has waited, and with failFast it does not', async (t) => {
+t.test('connect() mentions failFast after it times out, and does not wait with failFast', async (t) => {
   const server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
   t.teardown(() => server.close());
   await once(server, 'listening');
@@ -213,7 +222,7 @@ t.test('connect() says that it has waited, and with failFast it does not', async
   });
 });
 
-t.test('close() names a put that it could not finish', async (t) => {
+t.test('a put that close() could not complete fails with an error that names it', async (t) => {
   const unlucky = await cluster.connect();
   await cluster.close();
   const left = t.rejects(unlucky.put('c/left', '1'), { code: 'KVD_CLOSED', message: /put 'c\/left'/ });

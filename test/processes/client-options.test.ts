@@ -1,6 +1,7 @@
 /**
- * Every public method of the client, kvd/replica and kvd/test refuses an option that it does not have, and every way of
- * closing keeps its timeout. The list of methods comes from the sources, so a new method needs a row here.
+ * Every public method of the client, kvd/replica and kvd/test rejects unknown options, and every method that closes or
+ * releases something honors its timeout. The list of methods is read from the sources, so a new method needs a row
+ * here.
  */
 import dns from 'node:dns';
 import { readFileSync } from 'node:fs';
@@ -240,7 +241,7 @@ function publicMethods(file: string, name: string): string[] {
     .map(([, , method]) => method ?? '');
 }
 
-/** Generators and operations of transactions do nothing until they are used. */
+/** Calls a method and consumes its result, because generators and transaction operations are lazy. */
 async function use(owner: object, method: string, given: readonly unknown[]): Promise<unknown> {
   const made = Reflect.apply(Reflect.get(owner, method) as () => unknown, owner, given);
   if (owner === op)
@@ -253,7 +254,7 @@ async function use(owner: object, method: string, given: readonly unknown[]): Pr
     : made;
 }
 
-t.test('every public method refuses an unknown option, and does nothing', async (t) => {
+t.test('every public method rejects an unknown option, and has no effect', async (t) => {
   for (const [file, name, , rows] of CLASSES)
     t.same(Object.keys(rows).sort(), publicMethods(file, name).sort(), `${name} has a row for each method`);
   for (const [owner, rows] of FUNCTIONS) t.same(Object.keys(rows).sort(), Object.keys(owner).sort());
@@ -278,7 +279,7 @@ t.test('every public method refuses an unknown option, and does nothing', async 
   await t.resolves(lock.put('still', 'held'), 'a release that was refused has not given up the lock');
 });
 
-t.test('a host with two addresses that both refuse is not reported without a reason', async (t) => {
+t.test('when both addresses of a host refuse the connection, the error includes the cause', async (t) => {
   const [port] = await freePorts(1);
   const addresses = ['127.0.0.1', '127.0.0.2'].map((address) => ({ address, family: 4 }));
   const lookup = (...given: unknown[]): void => process.nextTick(given.at(-1) as () => void, null, addresses);
@@ -294,7 +295,7 @@ t.test('a host with two addresses that both refuse is not reported without a rea
   });
 });
 
-t.test('every way of closing keeps its timeout while the cluster does not answer', async (t) => {
+t.test('every way of closing honors its timeout while the cluster is unresponsive', async (t) => {
   const own = await replica.connect({ timeoutMs: 60_000 });
   await own.put('a', '1');
   cluster.pause(1);
@@ -319,7 +320,7 @@ t.test('every way of closing keeps its timeout while the cluster does not answer
   t.ok(performance.now() - startMs < 8_000, 'without their timeouts, they would take 10 s to 10 minutes');
 });
 
-t.test('an operation that times out without a connection says why there is none', async (t) => {
+t.test('an operation that times out while disconnected reports the connection error', async (t) => {
   cluster.resume(1);
   const client = await cluster.connect();
   t.teardown(() => client.close());

@@ -1,4 +1,4 @@
-/** @kvd/client on real replicas that are killed, paused, cut off and started again. */
+/** @kvd/client against real replicas that are killed, paused, partitioned and restarted. */
 import { once } from 'node:events';
 import { type AddressInfo, connect as dial, createServer, type Server, type Socket } from 'node:net';
 import { KvdError } from '@kvd/client';
@@ -8,7 +8,7 @@ import { openSocket } from '../../packages/client/src/connection/link.js';
 import { startCluster } from '../support/cluster.js';
 import { type NarrowLine, narrowLine } from '../support/narrow-line.js';
 
-/** At this rate, a value of the largest size takes longer than a replica may be silent. */
+/** At this rate, transferring a maximum-size value takes longer than the timeout for a silent replica. */
 const LINE_BYTES_PER_S = 400_000;
 
 t.test('a client reads, writes and scans through any replica', async (t) => {
@@ -44,33 +44,36 @@ t.test('a scan of more than a page returns every key once, in order', async (t) 
   t.equal(await kv.count({ prefix: 'n/' }), count);
 });
 
-t.test('a client on a slow line writes and reads large values, and sends each only once', async (t) => {
-  const cluster = await startCluster({ replicas: 3 });
-  t.teardown(() => cluster.close());
-  await cluster.leader();
-  const lines = new Map<string, NarrowLine>();
-  for (const id of cluster.ids) {
-    const address = cluster.address(id);
-    lines.set(address, await narrowLine(Number(address.split(':')[1]), LINE_BYTES_PER_S));
-  }
-  t.teardown(() => lines.forEach((line) => line.close()));
-  const kv = await KvdClient.connect(
-    { endpoints: [...lines.keys()], timeoutMs: 60_000 },
-    (address, options, events) => openSocket(lines.get(address)?.address ?? '', options, events),
-  );
-  t.teardown(() => kv.close());
-  const keys = ['large/1', 'large/2', 'large/3'];
-  const value = Buffer.alloc(900_000, 'x');
-  await Promise.all(keys.map((key) => kv.put(key, value)));
-  const sent = [...lines.values()].reduce((sum, { bytesSent }) => sum + bytesSent, 0);
-  t.ok(
-    sent < 2.5 * keys.length * value.length,
-    `${sent} bytes were sent for values of ${keys.length * value.length}`,
-  );
-  for (const entry of await Promise.all(keys.map((key) => kv.get(key)))) {
-    t.strictSame([entry?.version, entry?.value.length], [1, value.length]);
-  }
-});
+t.test(
+  'a client on a slow network link writes and reads large values, and sends each only once',
+  async (t) => {
+    const cluster = await startCluster({ replicas: 3 });
+    t.teardown(() => cluster.close());
+    await cluster.leader();
+    const lines = new Map<string, NarrowLine>();
+    for (const id of cluster.ids) {
+      const address = cluster.address(id);
+      lines.set(address, await narrowLine(Number(address.split(':')[1]), LINE_BYTES_PER_S));
+    }
+    t.teardown(() => lines.forEach((line) => line.close()));
+    const kv = await KvdClient.connect(
+      { endpoints: [...lines.keys()], timeoutMs: 60_000 },
+      (address, options, events) => openSocket(lines.get(address)?.address ?? '', options, events),
+    );
+    t.teardown(() => kv.close());
+    const keys = ['large/1', 'large/2', 'large/3'];
+    const value = Buffer.alloc(900_000, 'x');
+    await Promise.all(keys.map((key) => kv.put(key, value)));
+    const sent = [...lines.values()].reduce((sum, { bytesSent }) => sum + bytesSent, 0);
+    t.ok(
+      sent < 2.5 * keys.length * value.length,
+      `${sent} bytes were sent for values of ${keys.length * value.length}`,
+    );
+    for (const entry of await Promise.all(keys.map((key) => kv.get(key)))) {
+      t.strictSame([entry?.version, entry?.value.length], [1, value.length]);
+    }
+  },
+);
 
 t.test('writes succeed while leaders are killed, and each takes effect once', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
@@ -104,7 +107,7 @@ t.test('writes succeed while leaders are killed, and each takes effect once', as
   await cluster.waitSameState();
 });
 
-t.test('a client leaves a paused leader within seconds', async (t) => {
+t.test('a client fails over from a paused leader within seconds', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
@@ -119,7 +122,7 @@ t.test('a client leaves a paused leader within seconds', async (t) => {
   await cluster.waitSameState();
 });
 
-t.test('a watch moves to another replica when its own is cut off from the others', async (t) => {
+t.test('a watch moves to another replica when its own is partitioned from the others', async (t) => {
   const gates = new Map<number, Gate>();
   for (const id of [1, 2, 3]) gates.set(id, await Gate.open());
   t.teardown(() => Promise.all([...gates.values()].map((gate) => gate.close())));
@@ -154,7 +157,7 @@ t.test('a watch moves to another replica when its own is cut off from the others
   watch.close();
 });
 
-t.test('without a quorum a put is not done, and the error says so', async (t) => {
+t.test('without a quorum a put fails with the outcome not-done', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const leader = await cluster.leader();
@@ -179,7 +182,7 @@ t.test('without a quorum a put is not done, and the error says so', async (t) =>
   t.equal((await kv.get('a', { timeoutMs: 20_000 }))?.version, 1);
 });
 
-/** A proxy that the other replicas dial instead of one replica. It passes everything on until it is cut. */
+/** A proxy that the other replicas dial instead of one replica. It forwards everything until `cut()` is called. */
 class Gate {
   /** Port of that replica; while it is 0, connections are refused. */
   target = 0;

@@ -1,7 +1,7 @@
 /**
- * Clients of a replica that is unreachable, slow, killed, and in the end replaced by another cluster. Their
- * locks, leases and watches go on after every fault, and end with an error when the cluster is replaced.
- * KVD_TEST_SEED=… repeats the faults.
+ * Clients of a replica that is unreachable, slow, killed, and finally replaced by another cluster. Their locks, leases
+ * and watches keep working after every fault, and end with an error when the cluster is replaced. KVD_TEST_SEED=…
+ * repeats the faults.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -13,7 +13,7 @@ import { root, TestCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 import { seededRandom, testSeed } from '../support/random.js';
 
-/** Time to live of the locks. Some faults last longer. */
+/** The TTL of the locks. Some faults last longer. */
 const TTL_MS = 1_000;
 const FAULTS = 6;
 const CONTENDERS = 3;
@@ -26,7 +26,7 @@ interface Served {
   readonly port: number;
 }
 
-/** Starts a cluster of one replica that clients know by the address of a proxy. */
+/** Starts a single-replica cluster that advertises the address of a proxy to clients. */
 async function behindProxy(t: Test, random: () => number): Promise<Served> {
   const [port = 0] = await freePorts(1);
   const proxy = await LinkProxy.open(port, random, 'all');
@@ -39,8 +39,7 @@ async function behindProxy(t: Test, random: () => number): Promise<Served> {
 }
 
 /**
- * Takes the lock again and again until `isOver`, and writes a new key each time. Returns how often it had the
- * lock.
+ * Repeatedly acquires the lock until `isOver`, and writes a new key each time. Returns how many times it held the lock.
  */
 async function takeTurns(kv: KvdClient, isOver: () => boolean): Promise<number> {
   let turns = 0;
@@ -52,7 +51,7 @@ async function takeTurns(kv: KvdClient, isOver: () => boolean): Promise<number> 
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;
     }
-    // If the release fails, the lock ends with its lease.
+    // If the release fails, the lock is released when its lease expires.
     await lock.release().catch(() => undefined);
   }
   return turns;
@@ -93,7 +92,7 @@ t.test(
     const lease = await kv.lease.grant({ ttlMs: 120_000, keepAlive: true });
     let isOver = false;
     const turns = clients.map((client) => takeTurns(client, () => isOver));
-    // Failures are reported below, where the turns are awaited.
+    // Failures are reported below, where these promises are awaited.
     for (const each of turns) each.catch(() => undefined);
 
     const { now } = Date;
@@ -159,7 +158,7 @@ t.test(
   },
 );
 
-t.test('close() leaves no socket and no timer, even if the replica does not answer', async (t) => {
+t.test('close() leaves no socket and no timer, even if the replica is unresponsive', async (t) => {
   const { proxy } = await behindProxy(t, Math.random);
   const program = `
     import { connect } from '@kvd/client';

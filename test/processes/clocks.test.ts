@@ -1,4 +1,4 @@
-/** Replicas whose machines have the wrong time, always or for a while. */
+/** Clock skew: replicas whose wall clocks are wrong, permanently or temporarily. */
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -9,7 +9,7 @@ import { http, until } from '../support/kvd-process.js';
 
 const HOUR_MS = 3_600_000;
 
-test('a clock that is an hour ahead is found, and keeps nobody from working', async (t) => {
+test('a clock that is an hour ahead is detected, and the cluster keeps working', async (t) => {
   const ahead = path.join(t.testdir(), 'ahead.mjs');
   const shift = `const now = Date.now; Date.now = () => now() + ${HOUR_MS};`;
   writeFileSync(ahead, `${shift}\nawait import(${JSON.stringify(pathToFileURL(kvdBin).href)});\n`);
@@ -33,7 +33,7 @@ test('a clock that is an hour ahead is found, and keeps nobody from working', as
   t.equal((await kv.put('a', '1')).revision, 1);
 });
 
-test('a folder is brought back as it was at a time, although the clock has jumped before', async (t) => {
+test('a prefix is read and restored as of a time, even after the clock has jumped', async (t) => {
   const directory = t.testdir({ aheadMs: '0' });
   const aheadMs = path.join(directory, 'aheadMs');
   const jumping = path.join(directory, 'jumping.mjs');
@@ -47,7 +47,7 @@ Date.now = () => now() + Number(readFileSync(${JSON.stringify(aheadMs)}, 'utf8')
   t.teardown(() => kv.close());
   const archiver = new Archiver(t, cluster.endpoints, [], directory);
   archiver.start();
-  /** The time of a change is that of the tick before it. */
+  /** The timestamp of a change is that of the preceding tick. */
   const later = async (): Promise<number> => {
     const sinceMs = Date.now();
     return cluster.waitFor('some ticks', () => (Date.now() > sinceMs + 500 ? Date.now() : undefined));

@@ -22,7 +22,7 @@ await kv.close();
 for (const [name, { words, before }] of Object.entries(SHELLS)) {
   const isThere = spawnSync(name, ['--version']).error === undefined;
   const skip = isThere && HAS_TERMINAL ? false : `there is no ${name} here, or no terminal`;
-  t.test(`TAB in ${name}`, { skip }, async (t) => {
+  t.test(`tab completion works in ${name}`, { skip }, async (t) => {
     const env = {
       KVCTL_ENDPOINTS: cluster.address(1),
       TERM: 'xterm',

@@ -1,4 +1,4 @@
-/** The console in a real browser, as the owner of data uses it, and somebody with rights to a part of it. */
+/** The console in a real browser, as used by the owner of the data and by a user with permissions on part of it. */
 import { connect, op } from '@kvd/client';
 import t from 'tap';
 import { NO_BROWSER } from '../support/browser.js';
@@ -8,7 +8,7 @@ import { freePorts } from '../support/ports.js';
 
 const MARKUP = '<img src=x onerror="document.title=1">';
 
-t.test('people look after data in the console', { skip: NO_BROWSER }, async (t) => {
+t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
   const dir = localClusterDirectory(t);
   const [port = 0] = await freePorts(3);
   const cluster = (...words: string[]) => runProgram(kvctlBin, ['cluster', '--dir', dir, ...words]);
@@ -18,7 +18,7 @@ t.test('people look after data in the console', { skip: NO_BROWSER }, async (t) 
   const kvctl = (...words: string[]) => runProgram(kvctlBin, ['-e', endpoints.join(), ...words]);
   const browser = await openBrowser(t);
 
-  await t.test('the owner of data finds a key, and who changed it and why', async (t) => {
+  await t.test('a user finds a key, and sees who changed it and why', async (t) => {
     const kv = await connect({ endpoints });
     await kv.put(`shop/${MARKUP}`, MARKUP, { principal: 'ada', reason: 'new <b>shop</b>' });
     await kv.put('shop/prices/apple', '{"price":1}', { principal: 'ada' });
@@ -83,7 +83,7 @@ t.test('people look after data in the console', { skip: NO_BROWSER }, async (t) 
   });
 
   await t.test(
-    'keys are found as one types, large values are edited, and two edits are merged',
+    'keys are filtered while typing, large values are edited, and concurrent edits are merged',
     async (t) => {
       const kv = await connect({ endpoints });
       const rows = Array.from({ length: 30_000 }, (_, id) => ({ id, name: `row ${id}` }));
@@ -130,7 +130,7 @@ t.test('people look after data in the console', { skip: NO_BROWSER }, async (t) 
     },
   );
 
-  await t.test('a token that may read one prefix sees that, and nothing else', async (t) => {
+  await t.test('a token with read permission on one prefix sees only that prefix', async (t) => {
     const [admin] = jsonLines(await kvctl('-o', 'json', 'auth', 'enable'));
     const withAdmin = { KVCTL_TOKEN: String(admin?.['token']) };
     const made = await runProgram(

@@ -1,4 +1,4 @@
-/** Every page of the console in a real browser: for all readers, on all screens, and without losing what they type. */
+/** Every page of the console in a real browser: accessibility, responsive layout, and preservation of unsaved input. */
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { connect } from '@kvd/client';
@@ -11,14 +11,14 @@ import { until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
-/** What makes a page unusable for somebody, and where. */
+/** A script that lists a page's accessibility violations and the elements affected. */
 const FAULTS = (
   rules: string,
 ): string => `axe.run({ resultTypes: ['violations']${rules} }).then(({ violations }) =>
   violations.map(({ id, nodes }) => id + ': ' + nodes.map(({ target }) => target.join(' ')).join(', ')))`;
 
 const WIDTHS = [375, 1024, 1440];
-/** Each page, with a text that is there when it is ready. */
+/** Each page, with a text that appears once it has loaded. */
 const PLACES: readonly (readonly [place: string, text: string])[] = [
   ['cluster', 'All is well'],
   ['protocol', 'How the replicas agree'],
@@ -32,14 +32,14 @@ const PLACES: readonly (readonly [place: string, text: string])[] = [
   ['learn', 'Learn Paxos'],
 ];
 
-/** @param colorsOnly leave out what does not depend on colours */
+/** @param colorsOnly skip the rules that do not depend on colors */
 async function faultsOf(page: Page, colorsOnly = false): Promise<readonly string[]> {
   if (!(await page.evaluate('"axe" in window'))) await page.evaluate(AXE);
   const rules = colorsOnly ? ", runOnly: ['color-contrast']" : '';
   return (await page.evaluate(FAULTS(rules))) as readonly string[];
 }
 
-t.test('every page is for everybody', { skip: NO_BROWSER }, async (t) => {
+t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) => {
   const dir = localClusterDirectory(t);
   const [port = 0] = await freePorts(1);
   const up = ['cluster', '--dir', dir, 'up', '--replicas', '1', '--port', String(port)];
@@ -53,7 +53,7 @@ t.test('every page is for everybody', { skip: NO_BROWSER }, async (t) => {
   await kv.queue('mails').add({ text: 'long '.repeat(50) }, { id: 'welcome-ann' });
   const page = await openConsole(browser, port, '#/cluster');
 
-  await t.test('by axe-core, on three screens, light and dark', async (t) => {
+  await t.test('axe-core finds no violations at three screen widths, in light and dark mode', async (t) => {
     for (const colorScheme of ['light', 'dark'] as const)
       for (const width of WIDTHS) {
         await page.emulateMedia({ colorScheme });
@@ -76,7 +76,7 @@ t.test('every page is for everybody', { skip: NO_BROWSER }, async (t) => {
     t.ok((holder?.width ?? 0) > 200, 'holders of locks are not squeezed');
   });
 
-  await t.test('by keyboard', async () => {
+  await t.test('keys can be browsed with the keyboard', async () => {
     await page.goto(`http://127.0.0.1:${port}/#/data?at=shop/`);
     await page.getByRole('link', { name: 'fruit/' }).focus();
     await page.keyboard.press('Enter');
@@ -86,40 +86,43 @@ t.test('every page is for everybody', { skip: NO_BROWSER }, async (t) => {
     await page.getByText('"colour"').first().waitFor();
   });
 
-  await t.test('for who edits', async (t) => {
-    await page.getByRole('button', { name: 'Edit' }).click();
-    const value = page.getByLabel('Value');
-    t.equal(await value.inputValue(), '{\n  "colour": "green",\n  "price": 1\n}', 'as it is shown');
-    await value.fill('{\n  "colour": "green",\n  "price": 2,\n}');
-    await page.getByRole('button', { name: 'See the difference' }).click();
-    await page.getByRole('alert').getByText('This was JSON, and is none now').waitFor();
-    t.same(await faultsOf(page), [], 'the form');
-    await page.getByRole('button', { name: 'Change more' }).click();
+  await t.test(
+    "the editor warns of invalid JSON, keeps unsaved text, and preserves the value's formatting",
+    async (t) => {
+      await page.getByRole('button', { name: 'Edit' }).click();
+      const value = page.getByLabel('Value');
+      t.equal(await value.inputValue(), '{\n  "colour": "green",\n  "price": 1\n}', 'as it is shown');
+      await value.fill('{\n  "colour": "green",\n  "price": 2,\n}');
+      await page.getByRole('button', { name: 'See the difference' }).click();
+      await page.getByRole('alert').getByText('This was JSON, and is none now').waitFor();
+      t.same(await faultsOf(page), [], 'the form');
+      await page.getByRole('button', { name: 'Change more' }).click();
 
-    await page.getByRole('link', { name: 'Cluster' }).click();
-    await page.getByText('All is well').waitFor();
-    const asked = page.waitForEvent('dialog');
-    const reloading = page.reload().catch(() => undefined);
-    const dialog = await asked;
-    t.equal(dialog.type(), 'beforeunload', 'the browser asks before it drops the text');
-    await dialog.dismiss();
-    await reloading;
-    await page.evaluate(`location.hash = '#/data?at=shop/&key=shop/apple'`);
-    await page.getByText('This is your text from before').waitFor();
-    t.match(await value.inputValue(), /"price": 2,/, 'it is still there');
+      await page.getByRole('link', { name: 'Cluster' }).click();
+      await page.getByText('All is well').waitFor();
+      const asked = page.waitForEvent('dialog');
+      const reloading = page.reload().catch(() => undefined);
+      const dialog = await asked;
+      t.equal(dialog.type(), 'beforeunload', 'the browser asks before it drops the text');
+      await dialog.dismiss();
+      await reloading;
+      await page.evaluate(`location.hash = '#/data?at=shop/&key=shop/apple'`);
+      await page.getByText('This is your text from before').waitFor();
+      t.match(await value.inputValue(), /"price": 2,/, 'it is still there');
 
-    await value.fill('{\n  "colour": "green",\n  "price": 2\n}');
-    await page.getByLabel('Your name').fill('Åsa');
-    await page.getByRole('button', { name: 'See the difference' }).dblclick();
-    await page.getByText('+   "price": 2').first().waitFor();
-    await page.getByRole('button', { name: 'Save', exact: true }).click();
-    await page.getByText('Åsa', { exact: true }).waitFor();
-    t.equal((await kv.get('shop/apple'))?.text(), '{"colour":"green","price":2}', 'in one line, as before');
-    await page.reload();
-    await page.getByRole('button', { name: 'Edit' }).waitFor();
-  });
+      await value.fill('{\n  "colour": "green",\n  "price": 2\n}');
+      await page.getByLabel('Your name').fill('Åsa');
+      await page.getByRole('button', { name: 'See the difference' }).dblclick();
+      await page.getByText('+   "price": 2').first().waitFor();
+      await page.getByRole('button', { name: 'Save', exact: true }).click();
+      await page.getByText('Åsa', { exact: true }).waitFor();
+      t.equal((await kv.get('shop/apple'))?.text(), '{"colour":"green","price":2}', 'in one line, as before');
+      await page.reload();
+      await page.getByRole('button', { name: 'Edit' }).waitFor();
+    },
+  );
 
-  await t.test('for who has bytes that are no text', async (t) => {
+  await t.test('a binary value is replaced by a file upload, and deleted', async (t) => {
     await kv.put('files/logo', new Uint8Array([0, 255]));
     await page.evaluate(`location.hash = '#/data?at=files/&key=files/logo'`);
     await page.getByRole('button', { name: 'Edit' }).click();
@@ -138,7 +141,7 @@ t.test('every page is for everybody', { skip: NO_BROWSER }, async (t) => {
     await page.getByText('There is no such key now').waitFor();
   });
 
-  await t.test('for who comes after the event', async (t) => {
+  await t.test('past activity can be reviewed with charts, search and history filters', async (t) => {
     await page.goto(`http://127.0.0.1:${port}/#/cluster`);
     const hour = page.getByRole('region', { name: 'The last hour' });
     await hour.getByRole('progressbar', { name: 'Disk of replica 1' }).waitFor();

@@ -1,11 +1,14 @@
-/** The console in a real browser while replicas fail: it is there, says what is old, and goes on with whoever lives. */
+/**
+ * The console in a real browser while replicas fail: it stays available, marks stale data, and fails over to a live
+ * replica.
+ */
 import t from 'tap';
 import { NO_BROWSER } from '../support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
 import { complaints, openBrowser, openConsole } from '../support/console.js';
 import { freePorts } from '../support/ports.js';
 
-t.test('the console is there when replicas fail', { skip: NO_BROWSER }, async (t) => {
+t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, async (t) => {
   const dir = localClusterDirectory(t);
   const [port = 0] = await freePorts(3);
   const cluster = (...words: string[]) => runProgram(kvctlBin, ['cluster', '--dir', dir, ...words]);
@@ -15,7 +18,7 @@ t.test('the console is there when replicas fail', { skip: NO_BROWSER }, async (t
     (await fetch(`http://127.0.0.1:${port + id - 1}/v1/status`)).json() as Promise<{ leader: number }>;
   const browser = await openBrowser(t);
 
-  await t.test('whoever kills the leader from its own page sees the takeover there', async (t) => {
+  await t.test('a page served by the leader shows the failover after it kills that leader', async (t) => {
     const { leader } = await statusOf(1);
     const page = await openConsole(browser, port + leader - 1, '#/protocol');
     const elections = page.getByRole('button', { name: /^election ballot/ });
@@ -39,7 +42,7 @@ t.test('the console is there when replicas fail', { skip: NO_BROWSER }, async (t
     await page.close();
   });
 
-  await t.test('a page is loaded again while its replica is dead', async () => {
+  await t.test('a page can be reloaded while its replica is down', async () => {
     const page = await openConsole(browser, port, '#/data');
     const reload = async (): Promise<void> => {
       await page.reload();
@@ -62,20 +65,23 @@ t.test('the console is there when replicas fail', { skip: NO_BROWSER }, async (t
     await page.close();
   });
 
-  await t.test('a page whose replica is cut off goes on with one that hears the leader', async (t) => {
-    const page = await openConsole(browser, port, '#/data');
-    await page.getByRole('link', { name: 'New key' }).waitFor();
-    t.match(await cluster('cut-off', '1'), { code: 0, stderr: '' });
-    await page.getByRole('status').getByText('The page goes on with replica').waitFor();
-    await page.getByRole('link', { name: 'Cluster' }).click();
-    await page.getByText('Works, with something to mend').waitFor();
-    await page.getByText('Replica 1 is cut off from the others').waitFor();
-    t.match(await cluster('reconnect', '1'), { code: 0, stderr: '' });
-    await page.getByText('All is well').waitFor();
-    await page.close();
-  });
+  await t.test(
+    'a page whose replica is partitioned fails over to one that is connected to the leader',
+    async (t) => {
+      const page = await openConsole(browser, port, '#/data');
+      await page.getByRole('link', { name: 'New key' }).waitFor();
+      t.match(await cluster('cut-off', '1'), { code: 0, stderr: '' });
+      await page.getByRole('status').getByText('The page goes on with replica').waitFor();
+      await page.getByRole('link', { name: 'Cluster' }).click();
+      await page.getByText('Works, with something to mend').waitFor();
+      await page.getByText('Replica 1 is cut off from the others').waitFor();
+      t.match(await cluster('reconnect', '1'), { code: 0, stderr: '' });
+      await page.getByText('All is well').waitFor();
+      await page.close();
+    },
+  );
 
-  await t.test('where the browser keeps no page, it leads to another replica', async (t) => {
+  await t.test('without a service worker, the page links to another replica', async (t) => {
     const plain = await browser.browser()?.newContext({ serviceWorkers: 'block' });
     if (plain === undefined) throw new Error('the browser has ended');
     const page = await openConsole(plain, port, '#/data?show=new');
@@ -88,7 +94,7 @@ t.test('the console is there when replicas fail', { skip: NO_BROWSER }, async (t
     t.match(await cluster('restart', '1'), { code: 0, stderr: '' });
   });
 
-  await t.test('a page that is opened without a majority shows what there is, and the way out', async (t) => {
+  await t.test('a page that is opened without a majority shows stale data and how to recover', async (t) => {
     const put = ['-e', `127.0.0.1:${port}`, 'put', 'shop/apple', 'green'];
     t.equal((await runProgram(kvctlBin, put)).code, 0);
     const open = await openConsole(browser, port, '#/data?at=shop/');
@@ -97,7 +103,7 @@ t.test('the console is there when replicas fail', { skip: NO_BROWSER }, async (t
     await open.getByRole('alert').getByText('This may be old.').waitFor();
     await open.close();
 
-    // What only a majority can answer gets no answer here.
+    // Simulates that requests which need a majority get no response.
     await browser.route('**/v1/auth*', () => undefined);
     const page = await openConsole(browser, port, '#/cluster');
     await page.getByText('No reads and no writes: only 1 of 3').waitFor();
@@ -126,7 +132,7 @@ t.test('the console is there when replicas fail', { skip: NO_BROWSER }, async (t
 
   t.same(complaints, [], 'no error in the console of the browser');
 
-  await t.test('a page never goes on with another cluster', async (t) => {
+  await t.test('a page never fails over to a different cluster', async (t) => {
     await browser.addInitScript(`sessionStorage.setItem('kvd-token', 'kvd_secret')`);
     const page = await openConsole(browser, port, '#/data');
     await page.getByRole('link', { name: 'shop/' }).waitFor();

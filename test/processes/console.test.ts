@@ -1,4 +1,4 @@
-/** The console in a real browser, as a learner and an operator use it. */
+/** The console in a real browser, as used by a student of Paxos and by an operator. */
 import path from 'node:path';
 import { connect, type Job, JsonText } from '@kvd/client';
 import t from 'tap';
@@ -12,10 +12,10 @@ import { freePorts } from '../support/ports.js';
 const SHIFTED_CLOCK = new URL('../../packages/trials/dist/drill/tools/shifted-clock.js', import.meta.url)
   .href;
 
-/** The words in a column of the board, a line for each replica. */
+/** The labels in one column of the board, one for each replica. */
 type Picture = readonly string[];
 
-/** Notes every column as it is drawn, each time that it changes. */
+/** Records every column as it is rendered, each time it changes. */
 const RECORD_BOARD = `
   pictures = [];
   known = new Set();
@@ -30,14 +30,14 @@ const RECORD_BOARD = `
     });
   }).observe(document.body, { subtree: true, childList: true, characterData: true });`;
 
-/** Does the picture show what cannot be: another replica that has or knows more than the leader? */
+/** Returns true if the column shows an impossible state: another replica that is ahead of the leader. */
 function isAheadOf(picture: Picture, leader: number): boolean {
   const [known, told] = [(word: string) => word !== '', (word: string) => /chosen|applied/.test(word)];
   const own = picture[leader - 1] ?? '';
   return (picture.some(known) && !known(own)) || (picture.some(told) && !told(own)) || own === 'not told';
 }
 
-t.test('people use the console of a local cluster', { skip: NO_BROWSER }, async (t) => {
+t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t) => {
   const dir = localClusterDirectory(t);
   const [port = 0] = await freePorts(3);
   const cluster = (...words: string[]) => runProgram(kvctlBin, ['cluster', '--dir', dir, ...words]);
@@ -45,14 +45,14 @@ t.test('people use the console of a local cluster', { skip: NO_BROWSER }, async 
   t.equal(up.code, 0, up.stderr);
   const endpoints = [0, 1, 2].map((i) => `127.0.0.1:${port + i}`);
   const kvctl = (...words: string[]) => runProgram(kvctlBin, ['-e', endpoints.join(), ...words]);
-  /** Whom replica `id` follows. */
+  /** The leader according to replica `id`. */
   const leader = async (id: number): Promise<number> => {
     const response = await fetch(`http://${endpoints[id - 1]}/v1/status`);
     return ((await response.json()) as { leader: number }).leader;
   };
   const browser = await openBrowser(t);
 
-  await t.test('while the disk of a follower is held, its cell does not reach "on disk"', async (t) => {
+  await t.test('while the disk of a follower is stalled, its cell does not reach "on disk"', async (t) => {
     const first = await leader(1);
     const held = first === 3 ? 2 : 3;
     const page = await openConsole(browser, port, '#/protocol');
@@ -136,7 +136,7 @@ t.test('people use the console of a local cluster', { skip: NO_BROWSER }, async 
     await page.close();
   });
 
-  await t.test('a learner follows a put, kills the leader and watches the election', async (t) => {
+  await t.test('a student traces a put, kills the leader and watches the election', async (t) => {
     const first = await leader(1);
     const watcher = first === 1 ? 2 : 1;
     t.equal((await kvctl('put', 'hello', 'not yours')).code, 0);
@@ -158,7 +158,7 @@ t.test('people use the console of a local cluster', { skip: NO_BROWSER }, async 
     await victim.getByRole('button', { name: `Kill replica ${first}` }).click();
     const latest = page.getByRole('button', { name: /^election ballot/ }).last();
     const why = page.getByText(/Replica \d stood for election because/);
-    // Another one may stand for election while the first is looked at.
+    // Another replica may campaign while the first election is being inspected.
     await until(async () => {
       await latest.click();
       return (await why.count()) > 0;
@@ -171,7 +171,7 @@ t.test('people use the console of a local cluster', { skip: NO_BROWSER }, async 
     await page.close();
   });
 
-  await t.test('an operator sees which replica is down, and what helps', async (t) => {
+  await t.test('an operator sees which replica is down, and how to fix it', async (t) => {
     const page = await openConsole(browser, port + (await living(endpoints)) - 1);
     await page.getByText('Works, with something to mend').waitFor();
     t.match(await asTyped(page, /--dir \/.* restart \d/), { code: 0, stderr: '' });
@@ -193,7 +193,7 @@ t.test('people use the console of a local cluster', { skip: NO_BROWSER }, async 
     await page.close();
   });
 
-  await t.test('the jobs of a queue are seen, retried, dropped and cancelled', async (t) => {
+  await t.test('the jobs of a queue are listed, retried, dropped and canceled', async (t) => {
     const kv = await connect({ endpoints });
     const queue = kv.queue('mails');
     await kv.journal('orders').append('one');
@@ -258,7 +258,7 @@ t.test('people use the console of a local cluster', { skip: NO_BROWSER }, async 
   t.same(complaints, [], 'no error in the console of the browser');
 });
 
-/** The first replica that answers. */
+/** The first replica that responds. */
 async function living(endpoints: readonly string[]): Promise<number> {
   for (const [i, address] of endpoints.entries())
     if (

@@ -35,12 +35,12 @@ function first(ports: readonly number[]): number {
   return port;
 }
 
-/** Stderr without log lines: the messages for a person at a terminal. */
+/** Stderr without log lines: the human-readable messages. */
 function messages(kvd: KvdProcess): string[] {
   return kvd.stderr.split('\n').filter((line) => line !== '' && !line.startsWith('{'));
 }
 
-/** Asserts that kvd ends by itself, with this exit code and one line that says why. */
+/** Asserts that kvd exits on its own, with this exit code and a one-line explanation. */
 async function refuses(t: Test, argv: readonly string[], exitCode: number, why: RegExp): Promise<void> {
   const kvd = new KvdProcess(t, argv);
   t.equal(await kvd.ended, exitCode, argv.join(' '));
@@ -49,7 +49,7 @@ async function refuses(t: Test, argv: readonly string[], exitCode: number, why: 
   t.equal(kvd.stdout, '');
 }
 
-test('a single replica serves HTTP, ends cleanly, and has all data when it starts again', async (t) => {
+test('a single replica serves HTTP, shuts down cleanly, and has all data after a restart', async (t) => {
   const data = join(t.testdir({}), 'data');
   const port = first(await freePorts(1));
   const kvd = await new KvdProcess(t, one(port, data)).ready();
@@ -94,7 +94,7 @@ test('a single replica serves HTTP, ends cleanly, and has all data when it start
   t.equal(await again.kill('SIGINT'), 0);
 });
 
-test('a start waits for a disk that does not answer, says so, and ends at SIGTERM', {
+test('startup waits for an unresponsive disk, reports that, and exits on SIGTERM', {
   skip: NO_PIPES,
 }, async (t) => {
   const data = join(t.testdir({}), 'data');
@@ -105,7 +105,7 @@ test('a start waits for a disk that does not answer, says so, and ends at SIGTER
   await http(port, 'PUT', '/v1/kv/a', { body: 'precious' });
   await before.kill('SIGTERM');
 
-  // Reading a pipe waits until somebody writes to it.
+  // Reading a named pipe blocks until a process writes to it.
   const current = join(data, 'log', 'CURRENT');
   const pipe = join(data, 'pipe');
   renameSync(current, `${current}.kept`);
@@ -134,7 +134,7 @@ test('a start waits for a disk that does not answer, says so, and ends at SIGTER
   t.equal(await waiting.kill('SIGTERM'), 0);
 });
 
-test('a replica that strangers can reach says so at every start and in its status', async (t) => {
+test('a replica that is exposed to unauthenticated clients warns at every start and in its status', async (t) => {
   const data = join(t.testdir({}), 'data');
   const port = first(await freePorts(1));
   for (const start of ['first', 'second']) {
@@ -151,7 +151,7 @@ test('a replica that strangers can reach says so at every start and in its statu
   t.notMatch(local.stderr, '"event":"exposed"');
 });
 
-test('on a terminal kvd writes its log for people, and Ctrl-C ends it', {
+test('on a terminal kvd writes a human-readable log, and Ctrl-C stops it', {
   skip: !HAS_TERMINAL,
 }, async (t) => {
   const port = first(await freePorts(1));
@@ -189,7 +189,7 @@ test('after kill -9 in the middle of writes, every acknowledged write is there',
   );
 });
 
-test('bad usage ends with exit code 2 and one line that says why', async (t) => {
+test('a usage error exits with code 2 and a one-line explanation', async (t) => {
   const directory = t.testdir({});
   const data = join(directory, 'data');
   const port = first(await freePorts(1));
@@ -232,7 +232,7 @@ test('kvd exits with 3 if its directory is in use or not its own, and with 5 if 
   t.equal(await kvd.kill('SIGTERM'), 0, 'a replica without its peers ends cleanly too');
 });
 
-test('any of three replicas serves requests, a majority is enough, and one alone answers only stale reads', async (t) => {
+test('any of three replicas serves requests, a majority is enough, and one alone serves only stale reads', async (t) => {
   const directory = t.testdir({});
   const ports = await freePorts(3);
   const peers = peersOf(ports);
@@ -287,7 +287,7 @@ test('a cluster that moves to other ports keeps its members and its data', async
   t.match(await status(ports[3] ?? 0), { clusterId, address: `127.0.0.1:${ports[3]}` });
 });
 
-test('a damaged log is set aside with a warning, and a single replica then founds no new cluster', async (t) => {
+test('a damaged log is quarantined with a warning, and a single replica then does not bootstrap a new cluster', async (t) => {
   const directory = t.testdir({});
   const data = join(directory, 'data');
   const port = first(await freePorts(1));
@@ -311,7 +311,7 @@ test('a damaged log is set aside with a warning, and a single replica then found
   t.equal(await damaged.kill('SIGTERM'), 0);
 });
 
-/** Damages the largest write-ahead file of a LevelDB. */
+/** Corrupts the largest WAL file of a LevelDB. */
 function flipByteInTheMiddle(folder: string): void {
   const logs = readdirSync(folder).filter((name) => name.endsWith('.log'));
   const largest = logs
@@ -327,12 +327,12 @@ function flipByteInTheMiddle(folder: string): void {
 
 const BUSY_POOL = `--require=${fileURLToPath(new URL('../support/busy-pool.cjs', import.meta.url))}`;
 
-test('writes go on while threads of the pool hang, as they do in slow name look-ups', {
+test('writes continue while thread pool threads are blocked, as they are in slow DNS lookups', {
   skip: NO_PIPES,
 }, async (t) => {
   const directory = t.testdir({});
   const port = first(await freePorts(1));
-  // The largest number of threads that look-ups use.
+  // The maximum number of threads that DNS lookups use.
   const pipes = Array.from({ length: 8 }, (_, i) => join(directory, `pipe-${i}`));
   t.equal(spawnSync('mkfifo', pipes).status, 0);
   const env = { NODE_OPTIONS: BUSY_POOL, BUSY_PIPES: pipes.join(','), UV_THREADPOOL_SIZE: '' };
@@ -355,7 +355,7 @@ test('UV_THREADPOOL_SIZE sets the number of threads, which is 16 by default', as
   }
 });
 
-test('kvd bounds its memory itself, and keeps what the user set', {
+test("kvd sets its own memory limits, and keeps the user's settings", {
   skip: !('execve' in process) && 'Node.js 22.15 and later can do it',
 }, async (t) => {
   const [port = 0] = await freePorts(1);
@@ -367,7 +367,7 @@ test('kvd bounds its memory itself, and keeps what the user set', {
   t.equal(await replica.kill('SIGTERM'), 0);
 });
 
-test('chaos that a configuration file starts can be shown and stopped at run time', async (t) => {
+test('fault injection enabled in a configuration file can be inspected and stopped at run time', async (t) => {
   const directory = t.testdir({});
   const port = first(await freePorts(1));
   const config = join(directory, 'kvd.json');
@@ -393,7 +393,7 @@ test('chaos that a configuration file starts can be shown and stopped at run tim
   t.equal(await kvd.kill('SIGTERM'), 0);
 });
 
-test('kvd serves requests and ends cleanly even if its log cannot be written', async (t) => {
+test('kvd serves requests and shuts down cleanly even if its log cannot be written', async (t) => {
   const directory = t.testdir({});
   for (const [where, stderr] of [
     ['full', openSync('/dev/full', 'w')],
@@ -405,7 +405,7 @@ test('kvd serves requests and ends cleanly even if its log cannot be written', a
     t.teardown(() => child.kill('SIGKILL'));
     const ended = once(child, 'exit');
     await untilReady(port);
-    // Together they write more than fits into a pipe that nobody reads.
+    // Together they log more than fits into the buffer of an unread pipe.
     for (let i = 0; i < CAMPAIGNS; i++) await http(port, 'POST', '/v1/chaos/campaign');
     await untilReady(port);
     t.equal((await http(port, 'PUT', '/v1/kv/a', { body: 'x' })).status, 200, where);

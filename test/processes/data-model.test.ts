@@ -1,6 +1,6 @@
 /**
- * Transactions, history, watches, leases and locks of @kvd/client, on real replicas that are killed
- * meanwhile.
+ * Transactions, history, watches, leases and locks of @kvd/client, against real replicas that are killed during the
+ * tests.
  */
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -96,7 +96,7 @@ t.test('a transaction applies one of its branches, completely and as one revisio
   );
 });
 
-t.test('an entry of a journal and a job are one change with other keys', async (t) => {
+t.test('a journal append and a job enqueue commit atomically with other keys', async (t) => {
   const order = () =>
     kv
       .txn()
@@ -148,7 +148,7 @@ t.test('every kind of compare checks the field that it names', async (t) => {
   t.notOk(await holds(compare.value('none', '<', 'x')), 'an absent key has no value');
 });
 
-t.test('a request that is refused says why, and changes nothing', async (t) => {
+t.test('a rejected request reports why, and changes nothing', async (t) => {
   await kv.put('bad/text', 'no number');
   await kv.put('bad/max', String(2n ** 63n - 1n));
   await kv.put('bad/large', new Uint8Array(700_000));
@@ -277,25 +277,22 @@ t.test('watchers see exactly the events of the history while each replica is kil
   await Promise.all(clients.slice(1).map((client) => client.close()));
 });
 
-t.test(
-  'the remaining time of a lease goes down while nobody writes, also when the leader changes',
-  async (t) => {
-    const { id } = await kv.lease.grant({ ttlMs: 60_000 });
-    const left = async (): Promise<number> => (await kv.lease.show(id))?.remainingMs ?? 0;
-    for (const wanted of [58_000, 56_000, 54_000]) {
-      await cluster.waitFor('the remaining time to go down', async () =>
-        (await left()) < wanted ? true : undefined,
-      );
-      const leader = await cluster.leader();
-      await cluster.kill(leader);
-      await cluster.restart(leader);
-      t.ok((await left()) < wanted + 1_500, 'the next leader adds no more than the last second again');
-    }
-    await kv.lease.revoke(id);
-  },
-);
+t.test('the remaining TTL of a lease decreases without writes, and across leader changes', async (t) => {
+  const { id } = await kv.lease.grant({ ttlMs: 60_000 });
+  const left = async (): Promise<number> => (await kv.lease.show(id))?.remainingMs ?? 0;
+  for (const wanted of [58_000, 56_000, 54_000]) {
+    await cluster.waitFor('the remaining time to go down', async () =>
+      (await left()) < wanted ? true : undefined,
+    );
+    const leader = await cluster.leader();
+    await cluster.kill(leader);
+    await cluster.restart(leader);
+    t.ok((await left()) < wanted + 1_500, 'the next leader adds no more than the last second again');
+  }
+  await kv.lease.revoke(id);
+});
 
-t.test('a lease that ends right after its many keys were put holds nobody up', async (t) => {
+t.test('a lease that is revoked right after its many keys were put does not stall the cluster', async (t) => {
   for (const size of [300, 3_000]) {
     const { id } = await kv.lease.grant({ ttlMs: 60_000 });
     await Promise.all(Array.from({ length: size }, (_, i) => kv.put(`leased/${i}`, '', { lease: id })));
@@ -332,7 +329,7 @@ t.test('a put with keepLease keeps the lease of its key', async (t) => {
   await kv.lease.revoke(id);
 });
 
-t.test('the keys of a lease are deleted together, and only if nobody keeps the lease alive', async (t) => {
+t.test('the keys of a lease are deleted atomically, and only if the lease is not kept alive', async (t) => {
   const kept = await kv.lease.grant({ ttlMs: 10_000, keepAlive: true });
   // Long enough for the next steps on a busy machine.
   const left = await kv.lease.grant({ ttlMs: 5_000 });
@@ -369,7 +366,7 @@ t.test('the keys of a lease are deleted together, and only if nobody keeps the l
   t.equal(await kv.get('leased/kept'), undefined);
 });
 
-t.test('clients get a lock one at a time, in the order in which they asked', async (t) => {
+t.test('clients acquire a lock one at a time, in request order', async (t) => {
   const order: number[] = [];
   let inside = 0;
   const tokens: number[] = [];
@@ -472,7 +469,7 @@ t.test('a lock is lost when its key is deleted, and writes through it are refuse
   t.match(lock.signal, { aborted: true, reason: { code: 'KVD_LOCK_LOST' } });
 });
 
-t.test('a lock whose release failed is still taken, and can be released again', async (t) => {
+t.test('a lock whose release failed is still held, and the release can be retried', async (t) => {
   const lock = await kv.lock.acquire('twice', { ttlMs: 60_000 });
   t.match(await failure(lock.release({ signal: AbortSignal.abort() })), {
     code: 'KVD_CLOSED',
@@ -488,13 +485,13 @@ t.test('a lock whose release failed is still taken, and can be released again', 
   await (await kv.lock.acquire('twice', { tryOnce: true })).release();
 });
 
-t.test('a lease whose revocation was refused is still kept alive', async (t) => {
+t.test('a lease whose revocation was rejected is still kept alive', async (t) => {
   const lease = await kv.lease.grant({ ttlMs: 1_500, keepAlive: true });
   t.equal((await failure(lease.revoke({ reason: 'x'.repeat(5_000) }))).code, 'KVD_BAD_REQUEST');
   let last = Number.POSITIVE_INFINITY;
   let keptAlive = 0;
   await cluster.waitFor('keep-alives', async () => {
-    // Writes move the time of the cluster.
+    // Writes advance the cluster time.
     await kv.put('time', 'goes by');
     const left = (await kv.lease.show(lease.id))?.remainingMs;
     if (left === undefined) throw new Error('the lease ended');
@@ -507,7 +504,7 @@ t.test('a lease whose revocation was refused is still kept alive', async (t) => 
   t.notOk(lease.signal.aborted, 'it was not lost');
 });
 
-t.test('a client that gives up a lock while its lease is being granted leaves no lease behind', async (t) => {
+t.test('aborting a lock acquisition while its lease is being granted leaves no lease behind', async (t) => {
   const count = async (): Promise<number> => {
     let leases = 0;
     for await (const _ of kv.lease.list()) leases += 1;
@@ -523,7 +520,7 @@ t.test('a client that gives up a lock while its lease is being granted leaves no
   await cluster.waitFor('the leases to be gone', async () => ((await count()) === before ? true : undefined));
 });
 
-t.test('an observer can leave an election that has no leader', async (t) => {
+t.test('an observer can stop observing an election that has no leader', async (t) => {
   const leaders = kv.election('nobody').observe();
   t.same(await leaders.next(), { done: false, value: undefined });
   const waiting = leaders.next();
@@ -556,7 +553,8 @@ t.test('an observer sees every leader of an election', async (t) => {
 });
 
 /**
- * Repeats an operation until it is applied, exactly once: if the outcome is unknown, it asks for it first.
+ * Retries an operation until it is applied exactly once. If an outcome is unknown, it queries the outcome before
+ * retrying.
  */
 async function certainly(
   client: KvdClient,
@@ -662,9 +660,9 @@ t.test(
   },
 );
 
-t.test('a client can ask for the outcome of an operation that got no answer', async (t) => {
-  // A new client, because an unanswered operation of an earlier test would keep later results from being
-  // forgotten.
+t.test('a client can query the outcome of an operation that got no response', async (t) => {
+  // Uses a new client, because an operation of an earlier test that got no response would keep later results from being
+  // discarded.
   const client = await connect({ endpoints: cluster.endpoints, timeoutMs: 20_000 });
   t.teardown(() => client.close());
   const leader = await cluster.leader();

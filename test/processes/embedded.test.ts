@@ -1,4 +1,7 @@
-/** Programs with a replica inside, which others begin from: the example of a shop, and the one in docs/EMBED.md. */
+/**
+ * Applications with an embedded replica that serve as templates for users: the shop example, and the example in
+ * docs/EMBED.md.
+ */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -14,7 +17,10 @@ const SHOP = path.join(root, 'packages/client/examples/shop.mjs');
 const COPIES = [1, 2, 3] as const;
 const CUSTOMERS = ['ann', 'bob', 'cleo', 'dan'] as const;
 const ANSWER_MS = 2_000;
-/** Between a customer's orders. Without it, they leave the copies too little of a small machine to start soon. */
+/**
+ * Think time between a customer's orders. Without it, the customers leave the instances too little CPU to start
+ * promptly on a small machine.
+ */
 const THINKING_MS = 10;
 
 class Shop {
@@ -28,7 +34,7 @@ class Shop {
     t.teardown(() => Promise.all(COPIES.map((copy) => this.kill(copy))));
   }
 
-  /** Resolves when the copy takes orders. */
+  /** Resolves when the instance accepts orders. */
   async start(copy: number): Promise<void> {
     const args = [SHOP, String(copy), String(this.firstPort)];
     const child = spawn(process.execPath, args, { cwd: this.cwd, stdio: ['ignore', 'pipe', 'inherit'] });
@@ -47,7 +53,7 @@ class Shop {
     await ended;
   }
 
-  /** Sends the order until a copy has taken it. `wants`: false once the test has failed. */
+  /** Sends the order until an instance has accepted it. `wants` returns false once the test has failed. */
   async order(number: number, customer: string, cents: number, wants: () => boolean): Promise<void> {
     for (let attempt = number; wants(); attempt++) {
       const url = `http://127.0.0.1:${this.firstPort + 1 + (attempt % COPIES.length)}/orders/${number}`;
@@ -60,7 +66,7 @@ class Shop {
   }
 }
 
-test('no order is lost or billed twice while copies of the shop are killed', async (t) => {
+test('no order is lost or billed twice while instances of the shop are killed', async (t) => {
   const [firstPort = 0] = await freePorts(14);
   const shop = new Shop(t, firstPort, t.testdir({}));
   await Promise.all(COPIES.map((copy) => shop.start(copy)));
@@ -79,12 +85,12 @@ test('no order is lost or billed twice while copies of the shop are killed', asy
       await sleep(THINKING_MS);
     }
   });
-  // To found the cluster, all copies have to be there.
+  // Bootstrapping the cluster requires all instances.
   await until(() => orders > CUSTOMERS.length, 'the first order');
   for (const copy of COPIES) {
     await shop.kill(copy);
     const before = orders;
-    // Each of them has an answer since then.
+    // Wait until every customer has received a response since the kill.
     await until(() => orders > before + CUSTOMERS.length, `orders without copy ${copy}`);
     await shop.start(copy);
   }
@@ -103,7 +109,7 @@ test('no order is lost or billed twice while copies of the shop are killed', asy
   }
 });
 
-test('the program on the page counts on when one of its copies is killed', async (t) => {
+test('the example in docs/EMBED.md keeps counting when one of its instances is killed', async (t) => {
   const page = readFileSync(path.join(root, 'docs/EMBED.md'), 'utf8');
   const [, program = ''] = /^```javascript\n([^]*?)^```$/m.exec(page) ?? [];
   const [first = 0] = await freePorts(7);
@@ -119,7 +125,7 @@ test('the program on the page counts on when one of its copies is killed', async
     spawn(process.execPath, [file, String(copy)], { cwd: path.dirname(file), stdio: 'inherit' }),
   );
   t.teardown(() => copies.forEach((copy) => copy.kill('SIGKILL')));
-  /** A copy that is starting does not answer. One that found no majority in time answers with an error. */
+  /** An instance that is starting does not respond. One that found no majority in time responds with an error. */
   const visit = async (copy: number): Promise<number> => {
     for (;;) {
       const answer = await fetch(`http://127.0.0.1:${first - 1 + copy}`).catch(() => null);

@@ -1,6 +1,6 @@
 /**
- * etcdctl, built from its Go modules, on a cluster that `kvctl cluster up --etcd` has started: every command that
- * docs/ETCD.md lists. What Go downloads and builds stays outside of the repository.
+ * Runs etcdctl, built from its Go modules, against a cluster started by `kvctl cluster up --etcd`: every command that
+ * docs/ETCD.md lists. Go's downloads and build output stay outside the repository.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
@@ -12,7 +12,7 @@ import { until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
 
 const VERSION = 'v3.7.4';
-/** Go keeps what it has built, so a later run goes on from there. */
+/** Go caches what it has built, so a later run resumes from there. */
 const BUILD_MS = 240_000;
 const MAIN = `package main
 
@@ -21,7 +21,7 @@ import "go.etcd.io/etcd/etcdctl/v3/ctlv3"
 func main() { ctlv3.MustStart() }
 `;
 
-/** Returns the program, or why there is none. */
+/** Returns the path of the binary, or the reason why it is unavailable. */
 function buildEtcdctl(): { readonly program: string } | { readonly missing: string } {
   const cache = process.env['XDG_CACHE_HOME'] ?? path.join(homedir(), '.cache');
   const dir = path.join(cache, 'kvd-test', `etcdctl-${VERSION}`);
@@ -35,7 +35,7 @@ function buildEtcdctl(): { readonly program: string } | { readonly missing: stri
   writeFileSync(path.join(dir, 'main.go'), MAIN);
   writeFileSync(
     path.join(dir, 'go.mod'),
-    // Without a version of Go, it would download hundreds of modules that only others' tests need.
+    // Without a Go version, it would download hundreds of modules that only the tests of dependencies need.
     `module etcdctl\n\ngo 1.26.0\n\nrequire go.etcd.io/etcd/etcdctl/v3 ${VERSION}\n`,
   );
   const { status, stderr } = go('build', '-mod=mod', '-o', 'building', '.');
@@ -47,7 +47,7 @@ function buildEtcdctl(): { readonly program: string } | { readonly missing: stri
 const built = buildEtcdctl();
 const skip = 'missing' in built ? built.missing : false;
 
-test('etcdctl works on a cluster of kvd', { skip }, async (t) => {
+test('etcdctl works against a kvd cluster', { skip }, async (t) => {
   const program = 'program' in built ? built.program : '';
   const [port = 0, , , etcdPort = 0] = await freePorts(6);
   const dir = localClusterDirectory(t);

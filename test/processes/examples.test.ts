@@ -44,13 +44,13 @@ t.test('every example of @kvd/client prints what it should, also the second time
       ]);
       t.equal(stderr, '');
       t.equal(code, 0);
-      // Sorted, because clients that ask at the same time come in any order.
+      // Sorted, because concurrent clients are served in any order.
       t.same(stdout.trimEnd().split('\n').sort(), [...lines].sort(), `${name} ${run}`);
     }
   }
 });
 
-/** Where the parts of the package `kvd` are in this repository. */
+/** The workspace package for each entry point of the package `kvd`. */
 const WORKSPACE: Readonly<Record<string, string>> = {
   kvd: '@kvd/client',
   'kvd/level': '@kvd/level',
@@ -94,7 +94,7 @@ t.test('the JavaScript in the README and on the pages of the manual runs', async
   ]);
   for (const { page, program, prints } of await shownPrograms((replica) => cluster.address(replica))) {
     const here = program.replace(/(?<=from ['"])kvd(\/\w+)?(?=['"])/g, (name) => WORKSPACE[name] ?? name);
-    // What only an installed package has is left to package.test.ts.
+    // Examples that need the installed package are left to package.test.ts.
     if (/from ['"]kvd/.test(here)) continue;
     const file = path.join(t.testdir(), 'page.mjs');
     writeFileSync(file, here);

@@ -1,6 +1,6 @@
 /**
- * A replica whose disk is full, on a real small disk: everybody is told while it lives on its reserve, and nobody
- * counts on its vote when that is used up.
+ * A replica whose disk is full, on a real small disk: an alarm is raised while it runs on its disk reserve, and once
+ * the reserve is exhausted its vote no longer counts toward a quorum.
  */
 import { execFileSync } from 'node:child_process';
 import { closeSync, mkdirSync, openSync, rmSync, writeSync } from 'node:fs';
@@ -10,11 +10,11 @@ import { test } from 'tap';
 import { kvctlBin, runProgram, TestCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 
-/** Room for the reserve and a little more. */
+/** Enough space for the reserve and a little more. */
 const DISK_MB = 110;
 const CHUNK = Buffer.alloc(64 * 1024);
 
-/** Why no small disk can be made here; false if one can. */
+/** The reason why a small disk cannot be created here, or false if it can. */
 function noSmallDisk(): string | false {
   if (process.platform !== 'linux') return 'a small disk can only be made on Linux here';
   return process.getuid?.() === 0 ? false : 'mounting a small tmpfs takes root';
@@ -32,7 +32,7 @@ function fill(file: string): void {
   }
 }
 
-test('no member is removed if the rest needs the vote of a replica with a full disk', {
+test('a member is not removed if the remaining quorum would need the vote of a replica with a full disk', {
   skip: noSmallDisk(),
 }, async (t) => {
   const cluster = new TestCluster(await freePorts(3), { replicas: 3 });

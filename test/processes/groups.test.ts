@@ -1,4 +1,6 @@
-/** A group has those who are there: who is gone leaves by itself, and who comes back enters again. */
+/**
+ * Group membership tracks live clients: a member that fails is removed automatically, and one that recovers rejoins.
+ */
 import { once } from 'node:events';
 import { connect, type Member } from '@kvd/client';
 import t from 'tap';
@@ -9,18 +11,18 @@ import { freePorts } from '../support/ports.js';
 import { pick } from '../support/random.js';
 
 const TTL_MS = 1_000;
-/** Longer than the test: who leaves within it has said so. */
+/** A TTL longer than the test, so a member that disappears within it has left explicitly. */
 const LONG_MS = 3_600_000;
 
 t.setTimeout(100_000);
 
 const namesOf = (members: readonly Member[]): string[] => members.map((each) => each.text());
 
-t.test('members that are killed or paused are gone, and those that wake up are back', async (t) => {
+t.test('killed or paused members are removed, and resumed members rejoin', async (t) => {
   const { random, cluster, kv, run } = await startStage(t);
   const group = kv.group('workers');
   const seen = group.observe();
-  /** Reads on until the group has exactly these members. */
+  /** Consumes updates until the group has exactly these members. */
   const until = async (expected: readonly string[]): Promise<void> => {
     const wanted = [...expected].toSorted().join();
     for (;;) {
@@ -77,7 +79,7 @@ t.test('joining and leaving', async (t) => {
 
   const lists = group.observe();
   t.same(namesOf((await lists.next()).value as Member[]), ['10.0.0.1']);
-  // Somebody deletes the key by mistake.
+  // Another client deletes the key by mistake.
   await other.delete(`kvd/group/g/${me.id}`);
   t.same((await lists.next()).value, []);
   t.same(namesOf((await lists.next()).value as Member[]), ['10.0.0.1'], 'it enters again');
@@ -108,40 +110,43 @@ t.test('joining and leaving', async (t) => {
   t.throws(() => kv.group(''), { code: 'KVD_BAD_REQUEST' });
 });
 
-t.test('what a client holds and reads survives a cut line, or says that it is lost', async (t) => {
-  const [port = 0] = await freePorts(1);
-  const proxy = await LinkProxy.open(port, Math.random, 'all');
-  t.teardown(() => proxy.close());
-  const flags = ['--listen', `127.0.0.1:${port}`, '--advertise', proxy.address];
-  const cluster = new TestCluster([port], { replicas: 1, flags });
-  t.teardown(() => cluster.close());
-  await cluster.restart(1);
-  const kv = await connect({ endpoints: proxy.address, timeoutMs: 60_000 });
-  t.teardown(() => kv.close());
-  const ttlMs = TTL_MS / 2;
-  const group = kv.group('g');
-  const me = await group.join({ ttlMs });
-  const permit = await kv.semaphore('s', 2).acquire({ ttlMs });
-  const mirror = await kv.mirror({ prefix: 'm/' });
-  const object = await kv.replicate('o', {
-    version: 1,
-    ttlMs,
-    initial: () => ({ sum: 0 }),
-    apply: (state, add: number) => (state.sum += add),
-  });
+t.test(
+  "a client's membership, permit, mirror and replicated object survive a network partition, or report their loss",
+  async (t) => {
+    const [port = 0] = await freePorts(1);
+    const proxy = await LinkProxy.open(port, Math.random, 'all');
+    t.teardown(() => proxy.close());
+    const flags = ['--listen', `127.0.0.1:${port}`, '--advertise', proxy.address];
+    const cluster = new TestCluster([port], { replicas: 1, flags });
+    t.teardown(() => cluster.close());
+    await cluster.restart(1);
+    const kv = await connect({ endpoints: proxy.address, timeoutMs: 60_000 });
+    t.teardown(() => kv.close());
+    const ttlMs = TTL_MS / 2;
+    const group = kv.group('g');
+    const me = await group.join({ ttlMs });
+    const permit = await kv.semaphore('s', 2).acquire({ ttlMs });
+    const mirror = await kv.mirror({ prefix: 'm/' });
+    const object = await kv.replicate('o', {
+      version: 1,
+      ttlMs,
+      initial: () => ({ sum: 0 }),
+      apply: (state, add: number) => (state.sum += add),
+    });
 
-  proxy.set({ type: 'held' });
-  const writing = Promise.all([kv.put('m/a', '1'), object.do(1)]);
-  await once(permit.signal, 'abort');
-  proxy.reset();
-  proxy.set({ type: 'open' });
-  t.same((await writing)[1], 1);
-  await t.rejects(permit.put('x', ''), { code: 'KVD_LOCK_LOST' });
-  await mirror.sync();
-  t.equal(mirror.get('m/a')?.text(), '1');
-  t.equal(await object.do(2), 3);
-  await cluster.waitFor('the member', async () =>
-    (await group.members()).some(({ id }) => id === me.id) ? true : undefined,
-  );
-  t.notOk(me.signal.aborted);
-});
+    proxy.set({ type: 'held' });
+    const writing = Promise.all([kv.put('m/a', '1'), object.do(1)]);
+    await once(permit.signal, 'abort');
+    proxy.reset();
+    proxy.set({ type: 'open' });
+    t.same((await writing)[1], 1);
+    await t.rejects(permit.put('x', ''), { code: 'KVD_LOCK_LOST' });
+    await mirror.sync();
+    t.equal(mirror.get('m/a')?.text(), '1');
+    t.equal(await object.do(2), 3);
+    await cluster.waitFor('the member', async () =>
+      (await group.members()).some(({ id }) => id === me.id) ? true : undefined,
+    );
+    t.notOk(me.signal.aborted);
+  },
+);

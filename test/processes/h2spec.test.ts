@@ -1,4 +1,4 @@
-/** h2spec, built by Go: a server of HTTP/2 has to pass all its tests, and so does the port of the etcd API. */
+/** Runs h2spec, the HTTP/2 conformance suite, built with Go. The port of the etcd API must pass all of its tests. */
 import { execFile, spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync } from 'node:fs';
 import { homedir } from 'node:os';
@@ -11,7 +11,7 @@ import { freePorts } from '../support/ports.js';
 const VERSION = 'v2.2.1+incompatible';
 const BUILD_MS = 240_000;
 
-/** Returns the program, or why there is none. */
+/** Returns the path of the binary, or the reason why it is unavailable. */
 function buildH2spec(): { readonly program: string } | { readonly missing: string } {
   const cache = process.env['XDG_CACHE_HOME'] ?? path.join(homedir(), '.cache');
   const dir = path.join(cache, 'kvd-test', `h2spec-${VERSION}`);
@@ -30,7 +30,7 @@ const run = promisify(execFile);
 const built = buildH2spec();
 const skip = 'missing' in built ? built.missing : false;
 
-test('the port of the etcd API speaks HTTP/2 as RFC 9113 asks', { skip }, async (t) => {
+test('the port of the etcd API conforms to HTTP/2 as specified in RFC 9113', { skip }, async (t) => {
   const program = 'program' in built ? built.program : '';
   const [port = 0] = await freePorts(1);
   const cluster = await startCluster({ replicas: 1, flags: ['--etcd', `127.0.0.1:${port}`] });

@@ -1,10 +1,13 @@
-/** kvctl says how far back the history goes: in its status, where it finds nothing, and before a large load. */
+/**
+ * kvctl reports how far back the history is retained: in its status, when a query finds nothing, and before a large
+ * load.
+ */
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import t from 'tap';
 import { kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 
-t.test('how far back one can go is told', async (t) => {
+t.test('kvctl reports how far back the history is retained', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   await cluster.leader();

@@ -1,4 +1,7 @@
-/** What a handler can rely on: steps, progress, release, the errors that are stored, and closing. All at a follower. */
+/**
+ * What a job handler can rely on: steps, progress, release, stored errors, and closing. All tests connect to a
+ * follower.
+ */
 import { once } from 'node:events';
 import { runInNewContext } from 'node:vm';
 import type { Job, Worker } from '@kvd/client';
@@ -30,7 +33,7 @@ const down = (): never => {
 };
 let queues = 0;
 
-/** Runs one job with three attempts, and resolves with what the queue then knows of it. */
+/** Runs one job with three attempts, and resolves with the job's final state in the queue. */
 async function runJob(handler: (job: Job) => unknown) {
   const queue = kv.queue(`job-${(queues += 1)}`, { keepMs: 60_000 });
   const worker = queue.work(handler, silent);
@@ -48,7 +51,7 @@ async function warning(pattern: RegExp): Promise<string> {
   }
 }
 
-t.test('steps with one name are numbered in call order, in a loop and in parallel', async (t) => {
+t.test('steps with the same name are numbered in call order, in a loop and in parallel', async (t) => {
   const sent: string[] = [];
   const view = await runJob(async (job) => {
     const send = (name: string, to: string) =>
@@ -100,7 +103,7 @@ t.test('a loop that skips an item after an error gets the same results in each a
 });
 
 t.test(
-  'a step that succeeded on a retry is not done again, whichever errors the handler retries',
+  'a step that succeeded on a retry is not run again, whichever errors the handler retries',
   async (t) => {
     class Busy extends Error {}
     for (const isRetried of [() => true, (error: unknown) => error instanceof Busy]) {
@@ -149,7 +152,7 @@ t.test('a result that cannot be stored fails the job at once, even if the handle
 });
 
 t.test(
-  'progress that nobody awaits is coalesced, stored before the end, and harmless after it',
+  'progress updates that are not awaited are coalesced, stored before the job ends, and harmless afterwards',
   async (t) => {
     let ended: Job | undefined;
     const before = await kv.revision();
@@ -176,7 +179,7 @@ t.test(
   },
 );
 
-t.test('each step is written once, and steps of more than 1 MiB in all are resumed', async (t) => {
+t.test('each step is written once, and steps totaling more than 1 MiB are resumed', async (t) => {
   const fromRevision = (await kv.revision()) + 1;
   let calls = 0;
   const view = await runJob(async (job) => {
@@ -223,7 +226,7 @@ t.test('every attempt gets exactly the stored result of a step', async (t) => {
   t.ok(results.length === 2 && results.every((result) => Object.is(result, -0)));
 });
 
-t.test('notes of any depth do not stop the worker, and are kept as they were written', async (t) => {
+t.test('notes of any nesting depth do not stop the worker, and are preserved verbatim', async (t) => {
   const queue = kv.queue('deep-notes');
   const key = 'kvd/queue/deep-notes/notes/a';
   const deep = '['.repeat(20_000) + ']'.repeat(20_000);
@@ -265,19 +268,22 @@ t.test('the first line of a stored error names its causes', async (t) => {
   t.match(foreign?.error, /^Error: outer: inner\n/);
 });
 
-t.test('a handler that blocks for longer than ttlMs is told so', async (t) => {
-  const queue = kv.queue('blocked');
-  const warned = warning(/job 'a' of queue 'blocked' may run again/);
-  const block = () => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_500);
-  const stall = async (job: Job) => (block(), once(job.signal, 'abort'));
-  const worker = queue.work(stall, { ttlMs: 1_000, ...silent });
-  await queue.add(null, { id: 'a', attempts: 1 });
-  t.match(await warned, /event loop of this process was blocked.*ttlMs is 1000/);
-  await t.rejects(queue.result('a'), { message: /event loop of this process was blocked/ });
-  await worker.close();
-});
+t.test(
+  'a handler that blocks the event loop for longer than ttlMs causes a warning and an error that say so',
+  async (t) => {
+    const queue = kv.queue('blocked');
+    const warned = warning(/job 'a' of queue 'blocked' may run again/);
+    const block = () => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_500);
+    const stall = async (job: Job) => (block(), once(job.signal, 'abort'));
+    const worker = queue.work(stall, { ttlMs: 1_000, ...silent });
+    await queue.add(null, { id: 'a', attempts: 1 });
+    t.match(await warned, /event loop of this process was blocked.*ttlMs is 1000/);
+    await t.rejects(queue.result('a'), { message: /event loop of this process was blocked/ });
+    await worker.close();
+  },
+);
 
-t.test('drop() removes a job that is done, and leaves one that has not ended', async (t) => {
+t.test('drop() removes a completed job, and leaves an unfinished one', async (t) => {
   const queue = kv.queue('dropped', { keepMs: 60_000 });
   await queue.add(null, { id: 'a' });
   await t.rejects(queue.drop('a'), { code: 'KVD_NOT_FOUND' });
@@ -328,7 +334,7 @@ t.test('a step may await close(), too', async (t) => {
   t.equal(await queue.result('a', { timeoutMs: 20_000 }), 'closed');
 });
 
-t.test('close() that a handler only starts waits for that handler', async (t) => {
+t.test('close() that a handler calls without awaiting it waits for that handler', async (t) => {
   const queue = kv.queue('starting', { keepMs: 60_000 });
   await queue.add(null, { id: 'a' });
   const state = await new Promise((resolve) => {
@@ -340,7 +346,7 @@ t.test('close() that a handler only starts waits for that handler', async (t) =>
   t.equal(state, 'done');
 });
 
-t.test('close() keeps its timeout while onFailed hangs', async (t) => {
+t.test('close() honors its timeout while onFailed hangs', async (t) => {
   const queue = kv.queue('hanging');
   let isCalled = false;
   const worker = queue.work(down, { onFailed: () => ((isCalled = true), never()) });
@@ -353,7 +359,7 @@ t.test('close() keeps its timeout while onFailed hangs', async (t) => {
   );
 });
 
-t.test('close() returns while the cluster is down, long before the lease ends', async (t) => {
+t.test('close() returns while the cluster is down, long before the lease expires', async (t) => {
   const queue = kv.queue('outage');
   const options = { ttlMs: 600_000 };
   const begun: Job[] = [];

@@ -1,4 +1,7 @@
-/** A job keeps its steps while workers and the replica go from 0.4.0 to today, also with a token for its queue alone. */
+/**
+ * A job keeps its steps while workers and the replica are upgraded from 0.4.0 to the current release, including with a
+ * token that is limited to its queue.
+ */
 import path from 'node:path';
 import { connect, type Job, type KvdClient } from '@kvd/client';
 import t from 'tap';
@@ -9,7 +12,7 @@ t.setTimeout(200_000);
 
 const released = releasedProgram('3929776');
 
-/** Runs the handler for one attempt, and then gives the job back. */
+/** Runs the handler for one attempt, and then releases the job. */
 async function takeTurn<T>(kv: KvdClient, handler: (job: Job) => Promise<T>): Promise<T> {
   let closed: Promise<void> | undefined;
   const result = await new Promise<T>((resolve, reject) => {
@@ -23,7 +26,7 @@ async function takeTurn<T>(kv: KvdClient, handler: (job: Job) => Promise<T>): Pr
   return result;
 }
 
-t.test('steps are done once across releases', { skip: released === null }, async (t) => {
+t.test('steps run only once across releases', { skip: released === null }, async (t) => {
   let program = released?.kvd ?? '';
   const cluster = await startCluster({ replicas: 1, programOf: () => program });
   t.teardown(() => cluster.close());

@@ -20,8 +20,8 @@ interface Members {
 }
 
 /**
- * The members as the leader reports them, asked at any replica; null if there is no leader, or it has only
- * just begun.
+ * The members as the leader reports them, requested through any replica; null if there is no leader, or it has only
+ * just taken over.
  */
 async function members(port: number): Promise<Members | null> {
   const { status: code, text } = await http(port, 'GET', '/v1/members');
@@ -55,7 +55,7 @@ async function untilRole(port: number, id: number, role: string): Promise<Member
   return found as unknown as Members;
 }
 
-/** Stderr without log lines: the messages for a person at a terminal. */
+/** Stderr without log lines: the human-readable messages. */
 function messages(kvd: KvdProcess): string[] {
   return kvd.stderr.split('\n').filter((line) => line !== '' && !line.startsWith('{'));
 }
@@ -66,7 +66,7 @@ async function ends(t: Test, kvd: KvdProcess, exitCode: number, why: RegExp): Pr
   t.equal(messages(kvd).length, 1, 'one line');
 }
 
-test('a replica joins a running cluster, becomes a voter, moves, is removed, and cannot come back', async (t) => {
+test('a replica joins a running cluster, becomes a voter, changes its address, is removed, and cannot rejoin', async (t) => {
   const directory = t.testdir({});
   const ports = await freePorts(5);
   const [first = 0, , , fourth = 0, elsewhere = 0] = ports;
@@ -155,7 +155,7 @@ test('a replica joins a running cluster, becomes a voter, moves, is removed, and
   );
 });
 
-test('a cluster whose members changed since its founding is moved, again and again', async (t) => {
+test('a cluster whose membership changed since bootstrap moves to new addresses repeatedly', async (t) => {
   const directory = t.testdir({});
   const [old = 0, ...ports] = await freePorts(17);
   const at = (port: number | undefined): string => `127.0.0.1:${port}`;
@@ -176,7 +176,9 @@ test('a cluster whose members changed since its founding is moved, again and aga
   await add(3, old);
   t.equal((await http(old, 'PUT', '/v1/kv/a', { body: 'kept' })).status, 200);
 
-  /** Stops all, and starts these at new addresses. Each command is made of them. */
+  /**
+   * Stops all replicas, and starts those in `ids` at new addresses. Each command line is built from these addresses.
+   */
   const move = async (ids: readonly number[], commandOf: (id: number, places: Places) => string[]) => {
     await Promise.all(running.map((kvd) => kvd.kill('SIGTERM')));
     const places = new Map(ids.map((id) => [id, ports.shift() ?? 0]));

@@ -1,4 +1,4 @@
-/** Journals on real replicas: through the client, kvctl and HTTP, and while leaders die and pause. */
+/** Journals on real replicas: through the client, kvctl and HTTP, and while leaders are killed and paused. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { compare, type KvdClient, KvdError, op } from '@kvd/client';
 import t, { type Test } from 'tap';
@@ -19,7 +19,7 @@ async function clientOf(t: Test, cluster: TestCluster): Promise<KvdClient> {
   return kv;
 }
 
-t.test('the judge finds what it is there for', async (t) => {
+t.test('the invariant checker detects duplicate, misnumbered, lost and phantom entries', async (t) => {
   const writes = { acknowledged: new Map([['a', 1]]), open: new Set(['b']) };
   const judge = (...texts: readonly string[]) =>
     whatIsWrong(
@@ -38,7 +38,7 @@ t.test('one replica', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
 
-  t.test('entries have numbers from 1 on, text or bytes, and who made them', async (t) => {
+  t.test('entries are numbered from 1, hold text or bytes, and record their principal', async (t) => {
     const kv = await clientOf(t, cluster);
     const orders = kv.journal('orders');
     t.same(await orders.bounds(), { first: 1, last: 0 });
@@ -57,7 +57,7 @@ t.test('one replica', async (t) => {
     for (const from of [0, -1, 1.5]) await t.rejects(all(orders.read({ from })), { code: 'KVD_BAD_REQUEST' });
   });
 
-  t.test('numbers go on after everything was deleted or trimmed', async (t) => {
+  t.test('numbering continues after everything was deleted or trimmed', async (t) => {
     const kv = await clientOf(t, cluster);
     const journal = kv.journal('trimmed');
     await journal.appendAll(['1', '2', '3', '4']);
@@ -76,7 +76,7 @@ t.test('one replica', async (t) => {
     ]);
   });
 
-  t.test('a transaction adds entries together with other changes', async (t) => {
+  t.test('a transaction appends entries atomically with other changes', async (t) => {
     const kv = await clientOf(t, cluster);
     const order = kv
       .txn()
@@ -96,46 +96,49 @@ t.test('one replica', async (t) => {
     t.same(await kv.journal('sold').bounds(), { first: 1, last: 2 });
   });
 
-  t.test('a reader that follows gets new entries, and ends with its signal or its client', async (t) => {
-    const [kv, other] = [await clientOf(t, cluster), await clientOf(t, cluster)];
-    const journal = kv.journal('followed');
-    await journal.append('1');
-    const end = new AbortController();
-    const seen: number[] = [];
-    const [bySignal, byClose] = [
-      all(kv.journal('followed').read({ follow: true, signal: end.signal })),
-      all(other.journal('followed').read({ from: 3, follow: true })),
-    ];
-    for await (const { index } of journal.read({ from: 1, follow: true })) {
-      seen.push(index);
-      if (index < 5) await journal.append('more');
-      else break;
-    }
-    t.same(seen, [1, 2, 3, 4, 5]);
-    const last = kv.journal('followed').read({ from: 5, follow: true });
-    t.match(await last.next(), { value: { index: 5 } });
-    await sleep(100);
-    end.abort();
-    await other.close();
-    t.same(
-      (await bySignal).map(({ index }) => index),
-      [1, 2, 3, 4, 5],
-    );
-    t.same(
-      (await byClose).map(({ index }) => index),
-      [3, 4, 5],
-    );
-    await last.return();
-  });
+  t.test(
+    'a following reader receives new entries, and ends when its signal aborts or its client closes',
+    async (t) => {
+      const [kv, other] = [await clientOf(t, cluster), await clientOf(t, cluster)];
+      const journal = kv.journal('followed');
+      await journal.append('1');
+      const end = new AbortController();
+      const seen: number[] = [];
+      const [bySignal, byClose] = [
+        all(kv.journal('followed').read({ follow: true, signal: end.signal })),
+        all(other.journal('followed').read({ from: 3, follow: true })),
+      ];
+      for await (const { index } of journal.read({ from: 1, follow: true })) {
+        seen.push(index);
+        if (index < 5) await journal.append('more');
+        else break;
+      }
+      t.same(seen, [1, 2, 3, 4, 5]);
+      const last = kv.journal('followed').read({ from: 5, follow: true });
+      t.match(await last.next(), { value: { index: 5 } });
+      await sleep(100);
+      end.abort();
+      await other.close();
+      t.same(
+        (await bySignal).map(({ index }) => index),
+        [1, 2, 3, 4, 5],
+      );
+      t.same(
+        (await byClose).map(({ index }) => index),
+        [3, 4, 5],
+      );
+      await last.return();
+    },
+  );
 
-  t.test('a reader that follows goes on behind a gap', async (t) => {
+  t.test('a following reader continues past a gap', async (t) => {
     const kv = await clientOf(t, cluster);
     const journal = kv.journal('loaded');
     const url = `http://${cluster.address(1)}/v1/journals/loaded?follow&limit=3`;
     const response = await fetch(url);
     const readers = [journal.read({ follow: true }), journal.read({ from: 1, follow: true })];
     const first = readers.map((reader) => reader.next());
-    // Answers come in the order of the requests, so the readers are at the end.
+    // Responses arrive in request order, so after this call the readers have reached the end.
     await journal.bounds();
     const load = (index: number) =>
       kv.put(`kvd/journal/loaded/${String(index).padStart(16, '0')}`, `${index}`);
@@ -155,7 +158,7 @@ t.test('one replica', async (t) => {
     await t.rejects(all(journal.read({ from: 1 })), { code: 'KVD_COMPACTED' });
   });
 
-  t.test('the cluster keeps what the retention says, and no program runs for it', async (t) => {
+  t.test('the cluster enforces the retention policy itself, without a client', async (t) => {
     const kv = await clientOf(t, cluster);
     const journal = kv.journal('short');
     await journal.appendAll(Array.from({ length: 30 }, (_, i) => `${i}`));
@@ -219,7 +222,7 @@ t.test('kvctl and HTTP append and read, at a follower too', async (t) => {
     t.equal((await http(path, { method })).status, status, `${method} ${path}`);
 });
 
-t.test('each entry is there once, whatever happens to leaders', async (t) => {
+t.test('each entry is stored exactly once while leaders are killed and paused', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const [one, two, reader] = [
@@ -239,7 +242,7 @@ t.test('each entry is there once, whatever happens to leaders', async (t) => {
         acknowledged.set(text, index);
         open.delete(text);
       } catch (error) {
-        // Certainly nothing was done.
+        // The append definitely had no effect.
         if (error instanceof KvdError && error.outcome === 'not-done') open.delete(text);
         else if (!(error instanceof KvdError)) throw error;
       }

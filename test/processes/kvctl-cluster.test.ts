@@ -1,4 +1,4 @@
-/** Local clusters of `kvctl cluster` and `npm start`: started, disturbed, stopped and started again. */
+/** Local clusters of `kvctl cluster` and `npm start`: starting, fault injection, stopping and restarting. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
@@ -17,7 +17,7 @@ t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster',
     runProgram(kvctlBin, ['-o', 'json', 'cluster', '--dir', dir, ...args]);
   t.equal((await cluster('status')).code, 4, 'there is no cluster yet');
   const founding = ['--replicas', '1', '--port', String(port)];
-  // The first counts only at the founding, so a replica that is added later does not get it.
+  // The first flag applies only at bootstrap, so a replica that is added later does not get it.
   const flags = ['--accept-quorum', '1', '--log-level', 'warn'];
   const up = await cluster('up', ...founding, '--', ...flags);
   t.match(jsonLines(up), [{ id: 1, state: 'running', pid: Number }], up.stderr);
@@ -73,7 +73,7 @@ t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster',
   t.match(jsonLines(await cluster('wipe', '1')), [{ state: 'stopped' }]);
 });
 
-t.test('flags that kvd refuses are bad usage, and the next start keeps the other settings', async (t) => {
+t.test('flags that kvd rejects are a usage error, and the next start keeps the other settings', async (t) => {
   const dir = localClusterDirectory(t);
   const [port = 0] = await freePorts(1);
   const up = (...args: string[]) => runProgram(kvctlBin, ['cluster', 'up', '--dir', dir, ...args]);

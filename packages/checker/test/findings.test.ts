@@ -1,6 +1,4 @@
-/**
- * Tests the checks besides linearizability: lost writes, repeated operations, and revisions that do not fit.
- */
+/** Tests the checks other than linearizability: lost writes, operations applied twice, and inconsistent revisions. */
 import {
   checkHistory,
   checkLostWrites,
@@ -15,10 +13,7 @@ import {
 } from '@kvd/checker';
 import { test } from 'tap';
 
-/**
- * Makes operations that follow each other. They are acknowledged and concern key k unless the fields say
- * otherwise.
- */
+/** Builds sequential operations. By default they are acknowledged and use key k; the given fields override that. */
 function sequence(...operations: Record<string, unknown>[]): Operation[] {
   return operations.map((fields, i) => {
     return {
@@ -67,7 +62,7 @@ test('a correct cluster has no findings', (t) => {
   t.end();
 });
 
-test('an acknowledged write that a replica does not have is lost', (t) => {
+test('an acknowledged write that is missing from a replica is reported as lost', (t) => {
   const history = (operations: Operation[], ...finals: FinalRead[]): History => ({ operations, finals });
   const written = sequence(put('1'), put('2'));
   t.strictSame(kindsOf(checkLostWrites(history(written, final('2')))), []);
@@ -97,7 +92,7 @@ test('an acknowledged write that a replica does not have is lost', (t) => {
   t.end();
 });
 
-test('a final value that no order of the answers leaves is a violation', (t) => {
+test('a final value that no ordering of the responses can produce is a violation', (t) => {
   const operations = sequence(put('2', { outcome: 'unknown' }), get('2'), put('3'));
   const history = { operations, finals: [final('2', { line: 9 }), final('2', { replica: '2' })] };
   const report = checkHistory(history);
@@ -122,7 +117,7 @@ test('a final value that no order of the answers leaves is a violation', (t) => 
   t.end();
 });
 
-test('a version that counts fewer writes than were acknowledged shows lost writes', (t) => {
+test('a key version lower than the number of acknowledged writes reveals lost writes', (t) => {
   const puts = [put('1'), put('2'), put('3')];
   const found = (...operations: Record<string, unknown>[]) =>
     checkLostWrites({ operations: sequence(...operations) }).list.map(({ explanation }) => explanation);
@@ -158,14 +153,14 @@ test('a version that counts fewer writes than were acknowledged shows lost write
   t.end();
 });
 
-test('replicas with different values at the end are reported', (t) => {
+test('replicas with different final values are reported', (t) => {
   const operations = sequence(put('1', { start: 0, end: 9 }), put('2', { start: 1, end: 8 }));
   const finals = [final('1'), final('2', { replica: '2' }), final('1', { replica: '3' })];
   t.strictSame(kindsOf(checkLostWrites({ operations, finals })), ['replicas-differ']);
   t.end();
 });
 
-test('a write that took effect twice is found', (t) => {
+test('a write that was applied twice is detected', (t) => {
   const found = (operations: Operation[], more: Partial<History> = {}) =>
     kindsOf(checkRepeated({ operations, ...more }));
   const twice = ['applied-twice'];
@@ -223,7 +218,7 @@ test('a write that took effect twice is found', (t) => {
   t.end();
 });
 
-test('revisions that go back are found', (t) => {
+test('revisions that go backward are detected', (t) => {
   const found = (...operations: Record<string, unknown>[]) =>
     kindsOf(checkRevisions({ operations: sequence(...operations) }));
   const back = ['revision-went-back'];
@@ -258,7 +253,7 @@ test('revisions that go back are found', (t) => {
   t.end();
 });
 
-test('revisions that are shared, or do not fit what was written with them, are found', (t) => {
+test('duplicate revisions, and revisions that do not match their write, are detected', (t) => {
   const found = (...operations: Record<string, unknown>[]) =>
     kindsOf(checkRevisions({ operations: sequence(...operations) }));
   t.strictSame(found(put('1', { revision: 5 }), put('2', { revision: 5 })), ['revision-shared']);
@@ -296,7 +291,7 @@ test('revisions that are shared, or do not fit what was written with them, are f
   t.end();
 });
 
-test('a finding makes a linearizable history wrong', (t) => {
+test('a finding makes the verdict "violated" even if the history is linearizable', (t) => {
   const report = checkHistory({ operations: sequence(put('1', { revision: 2 }), put('2', { revision: 1 })) });
   t.match(report, {
     verdict: 'violated',

@@ -1,4 +1,6 @@
-/** Tests reading and writing histories: the JSON lines, the two foreign formats, and the recorder. */
+/**
+ * Tests reading and writing histories: JSON Lines, the two third-party formats (Jepsen logs and EDN), and the recorder.
+ */
 import {
   bytesOf,
   checkHistory,
@@ -36,7 +38,7 @@ test('operations written as JSON lines are read back unchanged', (t) => {
   t.end();
 });
 
-test('bytes that are not UTF-8 survive as base64, and different bytes stay different', (t) => {
+test('non-UTF-8 bytes round-trip as base64, and distinct bytes stay distinct', (t) => {
   fc.assert(
     fc.property(fc.uint8Array(), fc.uint8Array(), (a, b) => {
       if (!bytesOf(textOf(a)).equals(a)) return false;
@@ -60,7 +62,7 @@ test('bytes that are not UTF-8 survive as base64, and different bytes stay diffe
   t.end();
 });
 
-test('the error for a malformed line has its number and says what is wrong', (t) => {
+test('the error for a malformed line gives the line number and the reason', (t) => {
   const good = '{"client":"a","op":"put","key":"k","value":"1","start":0,"end":1,"outcome":"ok"}';
   const bad: [string, RegExp][] = [
     ['{', /not JSON/],
@@ -189,7 +191,7 @@ test('a history of EDN maps is parsed', (t) => {
   t.end();
 });
 
-test('in EDN, nil and the empty string are the same, and keys begin with it', (t) => {
+test('in EDN, nil equals the empty string, which is the initial value of every key', (t) => {
   const told = (...operations: string[]) => {
     const lines = operations.flatMap((fields) => [
       `{:process 0, :type :invoke, ${fields}}`,
@@ -208,7 +210,7 @@ test('in EDN, nil and the empty string are the same, and keys begin with it', (t
   t.end();
 });
 
-test('numbers in EDN have any length, and equal numbers the same text', (t) => {
+test('EDN numbers may have any length, and equal numbers are normalized to the same string', (t) => {
   const valueOf = (token: string) => {
     const [operation] = parseHistory(`{:process 0 :type :invoke :f :write :value ${token}}`).operations;
     return operation?.op === 'put' ? operation.value : undefined;
@@ -234,7 +236,7 @@ test('a string in EDN may be as long as a line', (t) => {
   t.end();
 });
 
-test('the recorder keeps overlaps, and orders all else even if the clock stands still', (t) => {
+test('the recorder preserves overlaps and orders all other operations, even if the clock does not advance', (t) => {
   const lines: string[] = [];
   const recorder = new HistoryRecorder({ now: () => 5, write: (line) => lines.push(line), baseRevision: 3 });
   const write = recorder.invoke('a', { op: 'put', key: 'k', value: '1' });
@@ -276,7 +278,7 @@ test('the recorder keeps overlaps, and orders all else even if the clock stands 
   t.end();
 });
 
-test('the recorder refuses an incomplete answer, and keeps what was asked', (t) => {
+test('the recorder rejects an incomplete response, and a response does not overwrite the fields of the request', (t) => {
   const recorder = new HistoryRecorder({ now: () => 0 });
   const read = recorder.invoke('a', { op: 'get', key: 'k' });
   t.throws(() => recorder.complete(read, { outcome: 'ok' }), /has no value/);

@@ -1,6 +1,6 @@
 /**
- * Tests verdicts: on histories that others have judged, on the smallest history of each anomaly, and at the
- * limits.
+ * Tests linearizability verdicts: on third-party histories with known verdicts, on the smallest history of each
+ * anomaly, and at the search limits.
  */
 import {
   checkLinearizability,
@@ -19,7 +19,7 @@ const data = fileURLToPath(new URL('data', import.meta.url));
 
 type Fields = { readonly op: Operation['op'] } & Readonly<Record<string, unknown>>;
 
-/** An operation that was acknowledged unless the fields say otherwise. */
+/** Builds an operation, which is acknowledged unless the fields override that. */
 function op(client: string, [start, end]: readonly [number, number], fields: Fields): Operation {
   return { client, start, end, outcome: 'ok', ...fields } as unknown as Operation;
 }
@@ -41,7 +41,7 @@ const del = (client: string, times: [number, number], deleted?: number) =>
 const judge = (operations: readonly Operation[], more: Partial<History> = {}, options: CheckOptions = {}) =>
   checkLinearizability({ operations, ...more }, options);
 
-test('the verdicts agree with those that come with the histories', (t) => {
+test('the verdicts match the reference verdicts supplied with the histories', (t) => {
   const verdicts = JSON.parse(fs.readFileSync(path.join(data, 'verdicts.json'), 'utf8')) as Record<
     string,
     boolean
@@ -59,7 +59,7 @@ test('the verdicts agree with those that come with the histories', (t) => {
 });
 
 /**
- * The smallest histories that must be refused: name, operations, indices of the piece, part of the
+ * The smallest histories that must be rejected: name, operations, indices of the counterexample, and part of the
  * explanation.
  */
 const anomalies: [string, Operation[], number[], RegExp][] = [
@@ -181,7 +181,7 @@ const anomalies: [string, Operation[], number[], RegExp][] = [
 ];
 
 for (const [name, operations, piece, explanation] of anomalies) {
-  test(`refused: ${name}`, (t) => {
+  test(`rejected: ${name}`, (t) => {
     const result = judge(operations);
     t.equal(result.verdict, 'violated');
     t.strictSame(result.violations[0]?.operations, piece);
@@ -191,7 +191,7 @@ for (const [name, operations, piece, explanation] of anomalies) {
   });
 }
 
-test('refused: a scan whose answer does not fit the request, whatever the store holds', (t) => {
+test("rejected: a scan response that is invalid for its request, regardless of the store's contents", (t) => {
   const puts = ['a1', 'a2', 'a3', 'b1'].map((key) => op('a', [0, 1], { op: 'put', key, value: '1' }));
   const scanned = (limit: number, ...keys: string[]) => {
     const entries = keys.map((key) => ({ key, value: '1' }));
@@ -216,7 +216,7 @@ test('refused: a scan whose answer does not fit the request, whatever the store 
   t.end();
 });
 
-test('refused: a deletion of a prefix that reports a wrong number of keys', (t) => {
+test('rejected: a prefix deletion that reports the wrong number of keys', (t) => {
   const write = (key: string, times: [number, number], more = {}) =>
     op('a', times, { op: 'put', key, value: '1', ...more });
   const clear = (deleted: number) => op('b', [4, 5], { op: 'delete-prefix', prefix: 'k', deleted });
@@ -248,7 +248,7 @@ test('refused: a deletion of a prefix that reports a wrong number of keys', (t) 
   t.end();
 });
 
-test('accepted: histories that look like anomalies and are none', (t) => {
+test('accepted: histories that look like anomalies but are linearizable', (t) => {
   const accepted: [string, Operation[]][] = [
     ['a read of the old value while the write is under way', [put('a', [0, 9], '1'), get('b', [1, 2], null)]],
     [
@@ -292,7 +292,7 @@ test('accepted: histories that look like anomalies and are none', (t) => {
   t.end();
 });
 
-test('every key is judged alone, and all violated keys are named', (t) => {
+test('each key is checked independently, and all violated keys are reported', (t) => {
   const operations = ['a', 'b', 'c', 'd', 'e', 'f', 'g'].map((key) =>
     op('x', [0, 1], { op: 'get', key, value: '1' }),
   );
@@ -303,7 +303,7 @@ test('every key is judged alone, and all violated keys are named', (t) => {
   t.end();
 });
 
-test('a stale read among thousands of operations is shown with only the two writes it concerns', (t) => {
+test('a stale read among thousands of operations is reported with only the two relevant writes', (t) => {
   const history = linearizableHistory(new Random(7), {
     operations: 5_000,
     clients: 8,
@@ -324,7 +324,7 @@ test('a stale read among thousands of operations is shown with only the two writ
   t.end();
 });
 
-test('only the effect counts of a swap whose own cause was left out', (t) => {
+test('only the effect of a compare-and-swap counts if the write that it depends on was removed from the counterexample', (t) => {
   const chain = [put('a', [0, 1], '0')];
   for (let i = 1; i <= 20; i++) chain.push(cas('a', [2 * i, 2 * i + 1], String(i - 1), String(i), true));
   const [violation] = judge([...chain, get('b', [100, 101], '18')]).violations;
@@ -333,7 +333,7 @@ test('only the effect counts of a swap whose own cause was left out', (t) => {
   t.end();
 });
 
-test('at its limits the search is undecided, and it uses only the clock that it is given', (t) => {
+test('the search is undecided when it reaches its limits, and uses only the injected clock', (t) => {
   const history = linearizableHistory(new Random(3), {
     operations: 1_000,
     clients: 10,

@@ -1,7 +1,7 @@
 /**
- * Compares the search with two other judges: a store that really is linearizable, whose histories must be
- * accepted, and a search through every order, which must agree on small histories that were spoiled at
- * random. Failures print their seed.
+ * Compares the search with two oracles: a store that is linearizable by construction, whose histories must be accepted,
+ * and a brute-force search of all orderings, which must agree on small, randomly corrupted histories. Failures print
+ * their seed.
  */
 import {
   checkHistory,
@@ -26,7 +26,7 @@ const KINDS: readonly (readonly Kind[])[] = [
 
 function shapeOf(random: Random, operations: number, keys: number): Shape {
   const kinds = random.pick(KINDS);
-  // The search is slow for appends with unknown outcomes together with comparisons (CHECKER.md).
+  // The search is slow when appends with unknown outcomes are combined with comparisons (CHECKER.md).
   const unknownShare = random.pick(kinds.includes('append') ? [0, 0.05] : [0, 0.1, 0.4]);
   return {
     operations,
@@ -39,7 +39,7 @@ function shapeOf(random: Random, operations: number, keys: number): Shape {
   };
 }
 
-/** Refused once, because a taken step lost its bit to a step that was given back. */
+/** Regression seeds: wrongly rejected when a step that was taken lost its bit to a step that was backtracked. */
 const REGRESSIONS = [90093];
 
 test('every history of a linearizable store is accepted', (t) => {
@@ -54,7 +54,7 @@ test('every history of a linearizable store is accepted', (t) => {
   t.end();
 });
 
-test('spoiled histories get the verdict of trying every order, and so do the pieces shown', (t) => {
+test('corrupted histories, and their reported counterexamples, get the same verdict as from brute force', (t) => {
   const verdicts = { linearizable: 0, violated: 0, undecided: 0 };
   for (let seed = baseSeed; seed < baseSeed + 4_000; seed++) {
     const random = new Random(seed);
@@ -90,7 +90,7 @@ test('spoiled histories get the verdict of trying every order, and so do the pie
   t.end();
 });
 
-test('final values get the verdict of trying every order with a last read', (t) => {
+test('final values get the same verdict as from brute force with a final read appended', (t) => {
   const verdicts = { ok: 0, violated: 0, undecided: 0 };
   for (let seed = baseSeed; seed < baseSeed + 2_000; seed++) {
     const random = new Random(seed);
@@ -109,7 +109,7 @@ test('final values get the verdict of trying every order with a last read', (t) 
   t.end();
 });
 
-/** True when a minimal piece has a get without which it still cannot be ordered. */
+/** True if a minimal counterexample contains a redundant get: without it, there is still no valid ordering. */
 function hasSpare(history: History, violation: Violation): boolean {
   return violation.operations.some((index) => {
     const operation = history.operations[index];
@@ -119,7 +119,7 @@ function hasSpare(history: History, violation: Violation): boolean {
   });
 }
 
-/** The history of these operations alone, as the violation uses them. */
+/** Returns the history of only these operations, in the form in which the violation uses them. */
 function pieceOf(history: History, { open, effectOnly }: Violation, indices: readonly number[]): History {
   const operations = indices.map((index) => {
     let operation = history.operations[index] as Operation;
@@ -129,7 +129,7 @@ function pieceOf(history: History, { open, effectOnly }: Violation, indices: rea
   return { ...history, operations };
 }
 
-/** Returns the operation with its effect but without its demand. */
+/** Returns the operation with its effect but without its precondition. */
 function effectOf(operation: Operation): Operation {
   const { client, start, end, outcome } = operation;
   const common = { client, start, end, outcome };

@@ -1,7 +1,7 @@
 /**
- * Tests that pieces are proofs: a history that can be ordered can still be ordered after something was left
- * out. So a piece that cannot be ordered proves that the whole could not be either. A fault would show on
- * histories that can be ordered.
+ * Tests that counterexample minimization is sound: a linearizable history stays linearizable after removable parts are
+ * removed. A non-linearizable counterexample therefore proves that the whole history is not linearizable. A bug would
+ * show up on linearizable histories.
  */
 import { test } from 'tap';
 import { partition } from '../src/linearizability/partition.js';
@@ -14,13 +14,13 @@ import { transactionalHistory } from './support/transactions.js';
 const baseSeed = Number(process.env['KVD_CHECKER_SEED'] ?? 1);
 const unlimited = { spend: () => true };
 
-/** A random range of places. */
+/** Returns a random range of indices. */
 function stretch(random: Random, length: number): [number, number] {
   const from = random.below(length);
   return [from, from + 1 + random.below(length - from)];
 }
 
-test('steps of one key that are removable can be removed', (t) => {
+test('removing removable steps of a single key preserves linearizability', (t) => {
   let removed = 0;
   for (let seed = baseSeed; seed < baseSeed + 3_000; seed++) {
     const random = new Random(seed);
@@ -49,7 +49,7 @@ test('steps of one key that are removable can be removed', (t) => {
   t.end();
 });
 
-test('steps, demands and keys of a group that are removable can be removed', (t) => {
+test('removing removable steps, preconditions and keys of a group preserves linearizability', (t) => {
   let removed = 0;
   for (let seed = baseSeed; seed < baseSeed + 3_000; seed++) {
     const random = new Random(seed);

@@ -1,5 +1,5 @@
 /**
- * Tests the reports for people and programs: their exact text for one violation, and their safety for any
+ * Tests the human-readable and machine-readable reports: their exact text for one violation, and safe escaping for any
  * history.
  */
 import { checkHistory, type History, htmlReport, jsonReport, type Operation, textReport } from '@kvd/checker';
@@ -56,7 +56,7 @@ test('the text report of a violation', (t) => {
   t.end();
 });
 
-test('nothing in a history reaches the terminal as a control character', (t) => {
+test('control characters in a history are escaped before they reach the terminal', (t) => {
   const nasty = 'c\u001b[31m\u009b\n';
   const operations: Operation[] = [
     { client: nasty, op: 'put', key: nasty, value: nasty, start: 0, end: 1, outcome: 'ok' },
@@ -83,7 +83,7 @@ test('the JSON report of a violation', (t) => {
   t.end();
 });
 
-test('the HTML report is well-formed, loads nothing and shows the history as text only', (t) => {
+test('the HTML report is well-formed, loads no resources, and renders the history only as escaped text', (t) => {
   const told = history(NASTY, NASTY);
   const html = htmlReport(told, checkHistory(told), { title: NASTY });
   t.strictSame(problemsOf(html), []);
@@ -98,7 +98,7 @@ test('the HTML report is well-formed, loads nothing and shows the history as tex
   t.end();
 });
 
-test('the check for well-formed pages finds faults', (t) => {
+test('the well-formedness check detects malformed pages', (t) => {
   t.not(problemsOf('<p><b></p>').length, 0);
   t.not(problemsOf('<p>a < b</p>').length, 0);
   t.not(problemsOf('<p a=b></p>').length, 0);
@@ -143,9 +143,7 @@ test('HTML reports of every kind are well-formed', (t) => {
   t.end();
 });
 
-/**
- * Finds what keeps a page from being XML: tags that do not match, attributes without quotes, stray & and <.
- */
+/** Finds XML well-formedness errors in a page: mismatched tags, unquoted attributes, and stray & and <. */
 function problemsOf(html: string): string[] {
   const problems: string[] = [];
   const open: string[] = [];

@@ -1,4 +1,4 @@
-/** Tests transactions, additions, and other operations on the keys that they connect. */
+/** Tests the checking of transactions, `add` operations, and other operations on keys that transactions connect. */
 import {
   checkHistory,
   checkLinearizability,
@@ -47,7 +47,7 @@ test('every history of a correct store with transactions is accepted', (t) => {
   t.end();
 });
 
-test('spoiled transactions get the verdict of trying every order, and so do the pieces shown', (t) => {
+test('corrupted transactional histories, and their reported counterexamples, get the same verdict as from brute force', (t) => {
   const verdicts = { linearizable: 0, violated: 0, undecided: 0 };
   for (let seed = baseSeed; seed < baseSeed + 2_000; seed++) {
     const random = new Random(seed);
@@ -77,8 +77,8 @@ test('spoiled transactions get the verdict of trying every order, and so do the 
 });
 
 /**
- * The operations of the piece alone. They demand everything that they were told, which is more than the piece
- * needs, so they have no additional orders.
+ * Returns the history of only the counterexample's operations. Their full responses must match, which is stricter than
+ * the counterexample needs, so this admits no additional orderings.
  */
 function pieceOf(history: History, { operations, open }: Violation): History {
   return {
@@ -90,10 +90,7 @@ function pieceOf(history: History, { operations, open }: Violation): History {
   };
 }
 
-/**
- * Parses JSON lines as operations of one client that follow each other. Adds the fields that all of them
- * share.
- */
+/** Parses JSON lines as sequential operations of one client, adding the fields that they all share. */
 function inOrder(...lines: string[]): Operation[] {
   const text = lines.map((line, i) => {
     const fields = line.replaceAll(/\n */g, '');
@@ -111,7 +108,7 @@ const readBoth = (a: string, b: string) =>
   `"op":"txn","success":[{"op":"get","key":"a"},{"op":"get","key":"b"}],"succeeded":true,
   "results":[{"value":"${a}"},{"value":"${b}"}]`;
 
-test('a read that finds half of a bank transfer is refused, although each key alone is in order', (t) => {
+test('a read that sees half of a bank transfer is rejected, although each key is linearizable on its own', (t) => {
   const torn = inOrder(OPEN, TRANSFER, readBoth('4', '5'));
   const during = torn.map((operation, i) => (i === 1 ? { ...operation, end: 9 } : operation));
   const report = checkHistory({ operations: during });
@@ -137,7 +134,7 @@ test('a read that finds half of a bank transfer is refused, although each key al
   t.end();
 });
 
-test('a scan of keys that transactions connect is one moment', (t) => {
+test('a scan of keys connected by transactions must be atomic', (t) => {
   const scan = (b: string) =>
     `"op":"scan","prefix":"","entries":[{"key":"a","value":"4"},{"key":"b","value":"${b}"}]`;
   t.equal(verdictOf(OPEN, TRANSFER, scan('6')), 'linearizable');
@@ -145,7 +142,7 @@ test('a scan of keys that transactions connect is one moment', (t) => {
   t.end();
 });
 
-test('a transaction that took the wrong branch is refused', (t) => {
+test('a transaction that took the wrong branch is rejected', (t) => {
   const put = '"op":"put","key":"a","value":"5"';
   const compare = (succeeded: boolean, target: string, rest: string) =>
     `"op":"txn","compares":[{"key":"a","target":"${target}",${rest}}],"succeeded":${succeeded}`;
@@ -168,7 +165,7 @@ test('a transaction that took the wrong branch is refused', (t) => {
   t.end();
 });
 
-test('each addition counts once, and the results show it', (t) => {
+test('each add must count exactly once, as checked by its result and the final value', (t) => {
   const add = (value: string) => `"op":"add","key":"n","delta":1,"value":"${value}"`;
   const get = (value: string) => `"op":"get","key":"n","value":"${value}"`;
   t.equal(verdictOf(add('1'), add('2'), get('2')), 'linearizable');
@@ -200,7 +197,7 @@ test('each addition counts once, and the results show it', (t) => {
   t.end();
 });
 
-test('revisions of transactions are judged like those of single operations', (t) => {
+test('revisions of transactions are checked like those of single operations', (t) => {
   const kinds = (...lines: string[]) => {
     const { revisions, repeated } = checkHistory({ operations: inOrder(...lines) });
     return [...revisions.list, ...repeated.list].map(({ kind }) => kind);
@@ -220,7 +217,7 @@ test('revisions of transactions are judged like those of single operations', (t)
   t.end();
 });
 
-test('more concurrent transactions than a call can have arguments', (t) => {
+test('the checker handles more concurrent transactions than a function call can have arguments', (t) => {
   const operations = Array.from({ length: 150_000 }, (_, i): Operation => {
     // The first one connects two keys. For a single key, one step of the search would be enough.
     const success = (i === 0 ? ['k', 'l'] : ['k']).map(
@@ -233,7 +230,7 @@ test('more concurrent transactions than a call can have arguments', (t) => {
   t.end();
 });
 
-test('transactions written as JSON lines are read back, and malformed ones are refused', (t) => {
+test('transactions round-trip through JSON lines, and malformed ones are rejected', (t) => {
   const { operations } = transactionalHistory(new Random(5), {
     ...shapeOf(new Random(5), 300, true),
     keys: 3,

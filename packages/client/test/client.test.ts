@@ -1,6 +1,6 @@
 /**
- * The client with real sockets, against replicas that misbehave as each test says: what it sends, where and
- * how often, and how its promises settle.
+ * Tests the client over real sockets against fake replicas with injected faults: what it sends, where and how often,
+ * and how its promises settle.
  */
 import { compare, connect, KvdClient, op, parseEndpoints, tlsFor } from '@kvd/client';
 import { type Response, SESSION_IN_FLIGHT_MAX } from '@kvd/protocol';
@@ -11,7 +11,7 @@ import { openSocket } from '../src/connection/link.js';
 import { FakeCluster, isUserMutation, refusal } from './support/fake-cluster.js';
 import { failure, setUp, until } from './support/set-up.js';
 
-t.test('close() rejects operations under way and leaves no socket or timer', async (t) => {
+t.test('close() rejects in-flight operations and leaves no socket or timer behind', async (t) => {
   const held = () =>
     process.getActiveResourcesInfo().filter((name) => ['Timeout', 'TCPSocketWrap'].includes(name)).length;
   const before = held();
@@ -34,7 +34,7 @@ t.test('close() rejects operations under way and leaves no socket or timer', asy
   await until(() => held() <= before);
 });
 
-t.test('a leader that belongs to another cluster is not used, even if it answers late', async (t) => {
+t.test('a leader of another cluster is not used, even if it responds late', async (t) => {
   const [ours, other] = await Promise.all([FakeCluster.start(1), FakeCluster.start(1)]);
   t.teardown(() => Promise.all([ours.close(), other.close()]));
   other.clusterId = 'd'.repeat(32);
@@ -49,7 +49,7 @@ t.test('a leader that belongs to another cluster is not used, even if it answers
       onMoving: () => events.onMoving(),
       onClosed: (error) => events.onClosed(error),
       onWelcome: (welcome) => {
-        // Delays both welcomes, so that the client dials the second address before the first has answered.
+        // Delay both welcome messages, so that the client dials the second address before the first has responded.
         const isOurs = welcome.clusterId === ours.clusterId;
         const tell = (): void => {
           events.onWelcome(welcome);
@@ -70,7 +70,7 @@ t.test('a leader that belongs to another cluster is not used, even if it answers
 });
 
 t.test(
-  'endpoints of two clusters are refused, unless the others are a few that have nothing to do with it',
+  'endpoints from two clusters are rejected, unless the foreign ones are few and unrelated to this cluster',
   async (t) => {
     const [ours, other] = await Promise.all([FakeCluster.start(1), FakeCluster.start(2)]);
     t.teardown(() => Promise.all([ours.close(), other.close()]));
@@ -129,7 +129,7 @@ t.test('a key that is not UTF-8 comes back byte for byte', async (t) => {
   t.same(Buffer.from((await kv.get(key))?.keyBytes ?? []), Buffer.from(key));
 });
 
-t.test('an endpoint is HOST:PORT, also as a URL', async (t) => {
+t.test('an endpoint is HOST:PORT, optionally written as a URL', async (t) => {
   t.same(parseEndpoints('http://127.0.0.1:15000, h:1/,HTTP://[::1]:2/,h:1'), [
     '127.0.0.1:15000',
     'h:1',
@@ -140,7 +140,7 @@ t.test('an endpoint is HOST:PORT, also as a URL', async (t) => {
     t.throws(() => parseEndpoints(wrong), { message: `endpoints: '${wrong}' is not HOST:PORT` });
 });
 
-t.test('TLS is used when it is asked for, for all endpoints alike', async (t) => {
+t.test('TLS is used when requested, and then for all endpoints', async (t) => {
   t.equal(tlsFor({ endpoints: ['h:1', 'http://h:2'] }), null);
   t.type(tlsFor({ endpoints: 'h:1, HTTPS://h:2' }), 'function');
   t.type(tlsFor({ endpoints: 'h:1', tls: {} }), 'function');
@@ -160,7 +160,7 @@ t.test('TLS is used when it is asked for, for all endpoints alike', async (t) =>
     t.throws(() => tlsFor(options), { code: 'KVD_BAD_REQUEST', message });
 });
 
-t.test('a request that can never be done is refused before anything is sent', async (t) => {
+t.test('an invalid request is rejected before anything is sent', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   t.equal((await failure(kv.put('', 'x'))).code, 'KVD_BAD_REQUEST');
   t.equal((await failure(kv.get('k'.repeat(5000)))).code, 'KVD_TOO_LARGE');
@@ -171,7 +171,7 @@ t.test('a request that can never be done is refused before anything is sent', as
   t.equal((await failure(kv.get('k', { timeoutMs: -1 }))).code, 'KVD_BAD_REQUEST');
   t.equal(cluster.replica(1).requests.length, 0);
   t.equal((await failure(connect({ endpoints: [] }))).code, 'KVD_BAD_REQUEST');
-  // As from plain JavaScript, without types.
+  // Call the client as plain JavaScript would, without type checks.
   const untyped = kv as unknown as Record<string, (...args: unknown[]) => Promise<unknown>>;
   for (const [name, ...args] of [
     ['put', 'a'],
@@ -193,7 +193,7 @@ t.test('a request that can never be done is refused before anything is sent', as
     ['deleteRange', { prefix: null }],
     ['deleteRange', { from: null, to: 'b' }],
     ['deleteRange', { from: 'a', to: '' }],
-    // A misspelt option could be a condition or a bound.
+    // A misspelled option could have been meant as a condition or a bound.
     ['put', 'a', '1', { ifAbsnt: true }],
     ['get', 'a', { timeout: 3 }],
     ['count', { prefx: 'a' }],
@@ -220,7 +220,7 @@ t.test('a request that can never be done is refused before anything is sent', as
   t.equal((await failure(kv.scan({ prefix: 'x'.repeat(5000) }).next())).code, 'KVD_TOO_LARGE');
 });
 
-t.test('a put whose answer was lost is sent to another replica and done once', async (t) => {
+t.test('a put whose response was lost is retried on another replica and applied once', async (t) => {
   const { cluster, kv } = await setUp(t, 3);
   await kv.put('a', '0');
   const leader = cluster.replica(1);
@@ -240,7 +240,7 @@ t.test('a put whose answer was lost is sent to another replica and done once', a
   );
 });
 
-t.test('a put that was sent and never answered has an unknown outcome', async (t) => {
+t.test('a put that was sent but got no response has an unknown outcome', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   await kv.put('a', '0');
   cluster.replica(1).misbehave = isUserMutation;
@@ -248,13 +248,13 @@ t.test('a put that was sent and never answered has an unknown outcome', async (t
   t.match(error, { code: 'KVD_OUTCOME_UNKNOWN', outcome: 'unknown' });
 });
 
-t.test('an answer that came in time counts, even if this process was held up', async (t) => {
+t.test('a response that arrived in time is accepted, even if the event loop was blocked', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   await kv.put('a', '0');
   cluster.replica(1).misbehave = (request, reply, replica) => {
     if (!isUserMutation(request)) return false;
     reply(replica.answer(request));
-    // The answer is under way then, and nobody has read it yet.
+    // By then the response is in flight and has not been read yet.
     setImmediate(() => {
       const untilMs = performance.now() + 500;
       while (performance.now() < untilMs);
@@ -264,7 +264,7 @@ t.test('an answer that came in time counts, even if this process was held up', a
   t.same(await kv.put('a', '1', { timeoutMs: 300 }), { revision: 2 });
 });
 
-t.test('connect() has its whole time, even if this process was held up', async (t) => {
+t.test('connect() gets its full timeout, even if the event loop was blocked', async (t) => {
   const { cluster } = await setUp(t, 1);
   const connecting = connect({ endpoints: cluster.endpoints, connectTimeoutMs: 300 });
   const untilMs = performance.now() + 500;
@@ -274,7 +274,7 @@ t.test('connect() has its whole time, even if this process was held up', async (
   t.equal(await kv.get('a'), undefined);
 });
 
-t.test('a put that was refused after a lost attempt has an unknown outcome', async (t) => {
+t.test('a put that was rejected after a lost attempt has an unknown outcome', async (t) => {
   const { cluster, kv } = await setUp(t, 2);
   await kv.put('a', '0');
   cluster.replica(1).misbehave = (request, _reply, replica) => {
@@ -291,7 +291,7 @@ t.test('a put that was refused after a lost attempt has an unknown outcome', asy
   });
 });
 
-t.test('a put that was never sent is not done', async (t) => {
+t.test('a put that was never sent has the outcome not-done', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   cluster.replica(1).misbehave = (request) => request.type === 'mutate';
   const silent = await failure(kv.put('a', '1', { timeoutMs: 300 }));
@@ -310,7 +310,7 @@ t.test('a put that was never sent is not done', async (t) => {
   t.match(refused, { code: 'KVD_UNAVAILABLE', outcome: 'not-done', message: `${never}no leader is known` });
 });
 
-t.test('a put that every replica refuses is not done', async (t) => {
+t.test('a put that every replica rejects has the outcome not-done', async (t) => {
   const { cluster, kv } = await setUp(t, 2);
   await kv.put('a', '0');
   for (const replica of cluster.replicas.values()) {
@@ -323,7 +323,7 @@ t.test('a put that every replica refuses is not done', async (t) => {
   t.match(error, { code: 'KVD_UNAVAILABLE', outcome: 'not-done' });
 });
 
-t.test('an operation that is refused for the moment is sent again', async (t) => {
+t.test('an operation that fails with a transient error is retried', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   const codes = ['KVD_UNAVAILABLE', 'KVD_OVERLOADED', 'KVD_OUTCOME_UNKNOWN', 'KVD_STORAGE'] as const;
   let refusals = 0;
@@ -337,7 +337,7 @@ t.test('an operation that is refused for the moment is sent again', async (t) =>
 });
 
 t.test(
-  'an expired session is an error for what is in flight; the next put has another session',
+  'an expired session fails the in-flight operations, and the next put uses a new session',
   async (t) => {
     const { cluster, kv } = await setUp(t, 1);
     await kv.put('a', '0');
@@ -348,34 +348,37 @@ t.test(
   },
 );
 
-t.test('mutations are numbered, and say which answers are still awaited', async (t) => {
-  const { cluster, kv } = await setUp(t, 1);
-  const held: (() => void)[] = [];
-  await kv.put('a', '0');
-  cluster.replica(1).misbehave = (request, reply, replica) => {
-    if (!isUserMutation(request) || held.length > 0) return false;
-    held.push(() => reply(replica.answer(request)));
-    return true;
-  };
-  const second = kv.put('a', '1');
-  await until(() => held.length === 1);
-  await kv.put('b', '2');
-  held[0]?.();
-  await second;
-  await kv.put('c', '3');
-  const origins = cluster.replica(1).mutations.flatMap((c) => ('origin' in c ? [c.origin] : []));
-  t.same(
-    origins.map(({ sequence, lowestUnanswered }) => [sequence, lowestUnanswered]),
-    [
-      [1, 1],
-      [2, 2],
-      [3, 2],
-      [4, 4],
-    ],
-  );
-});
+t.test(
+  'mutations carry a sequence number and the lowest sequence number still awaiting a response',
+  async (t) => {
+    const { cluster, kv } = await setUp(t, 1);
+    const held: (() => void)[] = [];
+    await kv.put('a', '0');
+    cluster.replica(1).misbehave = (request, reply, replica) => {
+      if (!isUserMutation(request) || held.length > 0) return false;
+      held.push(() => reply(replica.answer(request)));
+      return true;
+    };
+    const second = kv.put('a', '1');
+    await until(() => held.length === 1);
+    await kv.put('b', '2');
+    held[0]?.();
+    await second;
+    await kv.put('c', '3');
+    const origins = cluster.replica(1).mutations.flatMap((c) => ('origin' in c ? [c.origin] : []));
+    t.same(
+      origins.map(({ sequence, lowestUnanswered }) => [sequence, lowestUnanswered]),
+      [
+        [1, 1],
+        [2, 2],
+        [3, 2],
+        [4, 4],
+      ],
+    );
+  },
+);
 
-t.test('the client uses the leader, and follows when it changes', async (t) => {
+t.test('the client uses the leader and follows leader changes', async (t) => {
   const cluster = await FakeCluster.start(3);
   t.teardown(() => cluster.close());
   cluster.leaderId = 2;
@@ -391,7 +394,7 @@ t.test('the client uses the leader, and follows when it changes', async (t) => {
 });
 
 t.test(
-  'a leader whose address leads nowhere does not keep the client from a replica that answers',
+  'an unreachable leader address does not stop the client from using a responsive replica',
   async (t) => {
     const { cluster, kv } = await setUp(t, 2);
     cluster.replica(2).address = '127.0.0.1:1';
@@ -401,24 +404,27 @@ t.test(
   },
 );
 
-t.test('a silent replica is left, and its requests are sent to another', async (t) => {
-  const { cluster, kv } = await setUp(t, 2);
-  await kv.put('a', '0');
-  cluster.replica(1).misbehave = () => true;
-  const startMs = performance.now();
-  t.same(await kv.put('a', '1'), { revision: 2 });
-  t.ok(performance.now() - startMs < 3_000, 'within three seconds');
-  t.equal(cluster.replica(2).mutations.length > 0, true);
-});
+t.test(
+  'the client fails over from an unresponsive replica and resends its requests to another',
+  async (t) => {
+    const { cluster, kv } = await setUp(t, 2);
+    await kv.put('a', '0');
+    cluster.replica(1).misbehave = () => true;
+    const startMs = performance.now();
+    t.same(await kv.put('a', '1'), { revision: 2 });
+    t.ok(performance.now() - startMs < 3_000, 'within three seconds');
+    t.equal(cluster.replica(2).mutations.length > 0, true);
+  },
+);
 
-t.test('a replica that gives no useful answers is left', async (t) => {
+t.test('the client fails over from a replica that gives no useful responses', async (t) => {
   const { cluster, kv } = await setUp(t, 2);
   await kv.put('a', '0');
   cluster.replica(1).misbehave = isUserMutation;
   t.same(await kv.put('a', '1'), { revision: 2 });
 });
 
-t.test('reads are sent again when the connection breaks', async (t) => {
+t.test('reads are retried when the connection breaks', async (t) => {
   const { cluster, kv } = await setUp(t, 2);
   await kv.put('a', '0');
   cluster.replica(1).misbehave = (request, _reply, replica) => {
@@ -430,7 +436,7 @@ t.test('reads are sent again when the connection breaks', async (t) => {
   t.match(await failure(kv.get('a', { timeoutMs: 200 })), { code: 'KVD_TIMEOUT', outcome: 'not-done' });
 });
 
-t.test('a client survives the loss of all replicas and goes on when they return', async (t) => {
+t.test('a client survives the loss of all replicas and resumes when they return', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   await kv.put('a', '0');
   await cluster.replica(1).kill();
@@ -439,7 +445,7 @@ t.test('a client survives the loss of all replicas and goes on when they return'
   t.same(await late, { revision: 2 });
 });
 
-t.test('operations above the bounds wait, and then are refused', async (t) => {
+t.test('operations beyond the in-flight limit are queued, and rejected once the queue is full', async (t) => {
   const { cluster, kv } = await setUp(t, 1, { inFlightMax: 4, queueMax: 4 });
   await kv.put('a', '0');
   const replies: (() => void)[] = [];
@@ -459,7 +465,7 @@ t.test('operations above the bounds wait, and then are refused', async (t) => {
   await kv.put('k9', 'x');
 });
 
-t.test('a waiting operation keeps its bytes when the caller changes the arrays', async (t) => {
+t.test('a queued operation is unaffected if the caller modifies its buffers', async (t) => {
   const { kv } = await setUp(t, 1, { inFlightMax: 1 });
   const value = Buffer.from('before');
   const puts = [kv.put('a', 'x'), kv.put('b', value)];
@@ -468,7 +474,7 @@ t.test('a waiting operation keeps its bytes when the caller changes the arrays',
   t.equal((await kv.get('b'))?.text(), 'before');
 });
 
-t.test('an aborted operation ends at once and says what may have been done', async (t) => {
+t.test('an aborted operation fails immediately and reports whether it may have been applied', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   await kv.put('a', '0');
   cluster.replica(1).misbehave = () => true;
@@ -482,7 +488,7 @@ t.test('an aborted operation ends at once and says what may have been done', asy
   t.match(await get, { code: 'KVD_CLOSED', outcome: 'not-done' });
 });
 
-t.test('many operations can share a signal without a warning of a leak', async (t) => {
+t.test('many operations can share an abort signal without a listener leak warning', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   const warnings: string[] = [];
   const onWarning = ({ name }: Error) => warnings.push(name);
@@ -495,18 +501,18 @@ t.test('many operations can share a signal without a warning of a leak', async (
   const gets = Array.from({ length: 100 }, () => failure(kv.get('a', { signal })));
   aborting.abort();
   for (const error of await Promise.all(gets)) t.match(error, { code: 'KVD_CLOSED', outcome: 'not-done' });
-  // Warnings are emitted in a later turn.
+  // Warnings are emitted in a later iteration of the event loop.
   await new Promise((resolve) => setImmediate(resolve));
   t.same(warnings, []);
 });
 
-t.test('when no endpoint answers, connect() says what each did', async (t) => {
+t.test('if no endpoint responds, connect() reports the error of each one', async (t) => {
   const error = await failure(connect({ endpoints: ['127.0.0.1:1', '127.0.0.1:2'], connectTimeoutMs: 200 }));
   t.equal(error.code, 'KVD_UNAVAILABLE');
   t.match(error.message, /127\.0\.0\.1:1: .*127\.0\.0\.1:2: /);
 });
 
-t.test('an answer of the wrong kind is an error, not a crash', async (t) => {
+t.test('a response of the wrong type is an error, not a crash', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   await kv.put('a', '0');
   const page: Response = { type: 'page', entries: [], count: 0, next: null, revision: 1 };
@@ -519,7 +525,7 @@ t.test('an answer of the wrong kind is an error, not a crash', async (t) => {
   cluster.replica(1).misbehave = () => false;
 });
 
-t.test('more puts than a session has numbers for are done', async (t) => {
+t.test('puts beyond the in-flight limit of a session are all applied', async (t) => {
   const { kv } = await setUp(t, 1, { inFlightMax: SESSION_IN_FLIGHT_MAX * 2 });
   const count = SESSION_IN_FLIGHT_MAX + 1000;
   const results = await Promise.all(Array.from({ length: count }, (_, i) => kv.put(`k${i % 100}`, 'x')));

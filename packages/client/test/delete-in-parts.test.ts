@@ -1,4 +1,4 @@
-/** Deleting ranges in parts, against a replica that pretends to have many keys. */
+/** Tests batched range deletion (`inParts`) against a fake replica that simulates a large number of keys. */
 import { decodeCommand, type Request, type Response } from '@kvd/protocol';
 import t from 'tap';
 import { failure, setUp } from './support/set-up.js';
@@ -8,7 +8,7 @@ const keyOf = (n: number): Uint8Array => Buffer.from(`big/${String(n).padStart(7
 const numberOf = (key: Uint8Array): number => Number(Buffer.from(key).toString().slice(4)) || 0;
 
 /**
- * Reports `keys` keys big/0000000, …, refuses to delete more than `keysMax` at once, and counts the
+ * Simulates `keys` keys named big/0000000, …, rejects deletions of more than `keysMax` keys at once, and records the
  * deletions.
  */
 function pretend(cluster: FakeCluster, keys: number, keysMax: number, failAt = Number.POSITIVE_INFINITY) {
@@ -41,7 +41,7 @@ function pretend(cluster: FakeCluster, keys: number, keysMax: number, failAt = N
   return seen;
 }
 
-t.test('a range that fits one revision is deleted as one, even with inParts', async (t) => {
+t.test('a range that fits in one revision is deleted atomically, even with inParts', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   const seen = pretend(cluster, 100_000, 100_000);
   const onPart = () => t.fail('there are no parts');
@@ -49,19 +49,22 @@ t.test('a range that fits one revision is deleted as one, even with inParts', as
   t.same(seen, { deletions: [100_000], refusals: 0 });
 });
 
-t.test('a larger range is deleted in parts, without a request that is sure to be refused', async (t) => {
-  const { cluster, kv } = await setUp(t, 1);
-  const seen = pretend(cluster, 100_001, 100_000);
-  const told: number[] = [];
-  const onPart = ({ deleted }: { deleted: number }) => void told.push(deleted);
-  const result = await kv.deleteRange({ prefix: 'big/' }, { inParts: true, onPart });
-  t.same(result, { revision: 21, deleted: 100_001 });
-  t.same(seen.deletions, [...Array.from({ length: 10 }, () => 10_000), 1]);
-  t.equal(seen.refusals, 0);
-  t.same(told.slice(0, 2), [10_000, 20_000]);
-});
+t.test(
+  'a larger range is deleted in batches, without sending a request that is certain to be rejected',
+  async (t) => {
+    const { cluster, kv } = await setUp(t, 1);
+    const seen = pretend(cluster, 100_001, 100_000);
+    const told: number[] = [];
+    const onPart = ({ deleted }: { deleted: number }) => void told.push(deleted);
+    const result = await kv.deleteRange({ prefix: 'big/' }, { inParts: true, onPart });
+    t.same(result, { revision: 21, deleted: 100_001 });
+    t.same(seen.deletions, [...Array.from({ length: 10 }, () => 10_000), 1]);
+    t.equal(seen.refusals, 0);
+    t.same(told.slice(0, 2), [10_000, 20_000]);
+  },
+);
 
-t.test('parts become smaller when their keys hold too many bytes for one revision', async (t) => {
+t.test('batches shrink when their keys hold too many bytes for one revision', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   const seen = pretend(cluster, 300, 64);
   t.match(await kv.deleteRange({ prefix: 'big/' }, { inParts: true }), { deleted: 300 });
@@ -69,7 +72,7 @@ t.test('parts become smaller when their keys hold too many bytes for one revisio
   t.ok(seen.refusals <= 5, `${seen.refusals} refusals until a part was small enough`);
 });
 
-t.test('without inParts a range that is too large is refused', async (t) => {
+t.test('without inParts, a range that is too large is rejected', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   const seen = pretend(cluster, 100_001, 100_000);
   const error = await failure(kv.deleteRange({ prefix: 'big/' }));
@@ -77,7 +80,7 @@ t.test('without inParts a range that is too large is refused', async (t) => {
   t.same(seen, { deletions: [], refusals: 1 });
 });
 
-t.test('a failure after some parts says how many keys were deleted', async (t) => {
+t.test('a failure after some batches reports how many keys were deleted', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   pretend(cluster, 200_000, 100_000, 2);
   const error = await failure(kv.deleteRange({ prefix: 'big/' }, { inParts: true }));

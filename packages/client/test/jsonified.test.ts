@@ -1,4 +1,7 @@
-/** The types of job data and step results agree with what JSON makes of them. The compiler checks most of this file. */
+/**
+ * Tests that the types of job data and step results match their values after a JSON round trip. The compiler checks
+ * most of this file.
+ */
 import { JsonText, writeJson } from '@kvd/protocol';
 import t from 'tap';
 import type { FailedJob, Job, JobView, Jsonified, Queue, Schedule, StepResult, Worker } from '@kvd/client';
@@ -37,7 +40,7 @@ export type Checks = Holds<
   ]
 >;
 
-/** Generic code, and code that forgets the type of the data, compile without casts. */
+/** Generic code, and code that erases the data type, must compile without casts. */
 export function wrap<Data, Result>(
   queue: Queue<Data>,
   handle: (data: Data) => Promise<Result>,
@@ -50,7 +53,7 @@ export const widen = (queue: Queue<Mail>, job: Job<Order>, view: JobView<Order>)
   view,
 ];
 
-t.test('a value that went through JSON has the type that Jsonified says', async (t) => {
+t.test('a value has the type given by Jsonified after a JSON round trip', async (t) => {
   const sent = { at: new Date(0), link: new URL('http://localhost/'), raw: new JsonText('[1]') };
   const expected: Jsonified<typeof sent> = {
     at: '1970-01-01T00:00:00.000Z',

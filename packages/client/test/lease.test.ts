@@ -1,10 +1,10 @@
-/** When the holder of a lease takes it for lost. */
+/** Tests when the holder of a lease considers it lost. */
 import { KvdError } from '@kvd/client';
 import t from 'tap';
 import type { Caller } from '../src/dispatch/caller.js';
 import { Leases } from '../src/lease.js';
 
-t.test('a lease is lost when its time is over', async (t) => {
+t.test('a lease is lost when its TTL elapses', async (t) => {
   let nowMs = 1_000;
   const caller = {
     dispatcher: { over: new AbortController().signal },
@@ -25,7 +25,7 @@ t.test('a lease is lost when its time is over', async (t) => {
   t.match(lease.signal, { aborted: true, reason: { code: 'KVD_LEASE_NOT_FOUND' } });
 });
 
-t.test('after a revocation that did nothing the lease is kept alive as before', async (t) => {
+t.test('after a failed revocation, the lease is still kept alive', async (t) => {
   let kept = 0;
   const caller = {
     dispatcher: { over: new AbortController().signal },

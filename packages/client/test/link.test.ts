@@ -1,4 +1,4 @@
-/** When a silent replica is sent a ping, and when it is taken for dead. */
+/** Tests liveness detection: when a silent replica is pinged, and when it is considered dead. */
 import type { Request, WatchRequest } from '@kvd/protocol';
 import t from 'tap';
 import { Link } from '../src/connection/link.js';
@@ -49,7 +49,7 @@ t.test('a replica may be silent while nothing is expected of it', async (t) => {
   t.equal(sent.length, 0);
 });
 
-t.test('a replica that sends no progress to a watch gets a ping, and is then given up', async (t) => {
+t.test('a replica that sends no watch progress is pinged, and then considered dead', async (t) => {
   const { link, sent, alive } = setUp();
   link.watch(1, request, target);
   t.ok(alive(14_999));
@@ -62,7 +62,7 @@ t.test('a replica that sends no progress to a watch gets a ping, and is then giv
   t.notOk(alive(16_000), 'no answer');
 });
 
-t.test('progress messages and answers to pings are signs of life', async (t) => {
+t.test('progress messages and ping responses count as signs of liveness', async (t) => {
   const { link, sent, alive } = setUp();
   link.watch(1, request, target);
   t.equal(link.takeWatchMessage(1, 10_000), target);
@@ -77,7 +77,7 @@ t.test('progress messages and answers to pings are signs of life', async (t) => 
   t.ok(alive(1_000_000));
 });
 
-t.test('a replica may be silent while a long message is on its way', async (t) => {
+t.test('a replica may be silent while a large message is in transit', async (t) => {
   const { link, sent, alive, line } = setUp();
   link.watch(1, request, target);
   line.isMoving = true;

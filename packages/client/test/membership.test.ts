@@ -1,9 +1,12 @@
-/** A member that leaves while it enters again. */
+/** Tests a group member that leaves while it is rejoining. */
 import { type Command, decodeCommand } from '@kvd/protocol';
 import t, { type Test } from 'tap';
 import { setUp, until } from './support/set-up.js';
 
-/** A member whose key was deleted. Its next command of this type is done, and answered when `answer` is called. */
+/**
+ * Sets up a member whose key was deleted. Its next command of the given type is applied, but the response is withheld
+ * until `answer` is called.
+ */
 async function enterAgain(t: Test, type: Command['type']) {
   const { cluster, kv } = await setUp(t, 1);
   const replica = cluster.replica(1);

@@ -1,11 +1,11 @@
-/** A mirror at a replica that answers in small pages, and whose watch is late. */
+/** Tests a mirror against a replica that returns small pages and whose watch lags. */
 import type { Response } from '@kvd/protocol';
 import t from 'tap';
 import { setUp } from './support/set-up.js';
 
-t.test('sync() finds a new key behind the first page, though the watch has not told it', async (t) => {
+t.test('sync() finds a new key beyond the first page before the watch has reported it', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
-  // A page of these replicas has three keys.
+  // The fake replicas return three keys per page.
   for (const key of ['k/1', 'k/2', 'k/3']) await kv.put(key, '');
   const mirror = await kv.mirror({ prefix: 'k/' });
   const { revision } = await kv.put('k/4', 'new');

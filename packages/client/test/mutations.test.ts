@@ -1,6 +1,6 @@
 /**
- * Transactions, leases and other mutations when answers are lost: done once, not done, or with an unknown
- * outcome that the cluster can tell. The replicas misbehave as each test says.
+ * Tests transactions, leases and other mutations when responses are lost: each is applied once, is not applied, or has
+ * an unknown outcome that can be queried from the cluster. Each test injects its own faults into the fake replicas.
  */
 import { compare, connect, op } from '@kvd/client';
 import { type Command, decodeCommand, type Request, type Response } from '@kvd/protocol';
@@ -8,7 +8,7 @@ import t from 'tap';
 import { type FakeCluster, type FakeReplica, isUserMutation, refusal } from './support/fake-cluster.js';
 import { failure, setUp, until } from './support/set-up.js';
 
-/** Leaves the next mutation unanswered. `andDo`: but does it. */
+/** Drops the response to the next mutation. With `andDo`, the mutation is still applied. */
 function swallowOne(replica: FakeReplica, andDo: boolean): void {
   replica.misbehave = (request) => {
     if (!isUserMutation(request)) return false;
@@ -23,7 +23,7 @@ function originOf(command: Command): number {
   return 'origin' in inner ? inner.origin.sequence : 0;
 }
 
-t.test('a transaction whose answer was lost is sent to another replica and done once', async (t) => {
+t.test('a transaction whose response was lost is retried on another replica and applied once', async (t) => {
   const { cluster, kv } = await setUp(t, 2);
   await kv.put('a', '0');
   cluster.replica(1).misbehave = (request, _reply, replica) => {
@@ -38,14 +38,17 @@ t.test('a transaction whose answer was lost is sent to another replica and done 
   t.same(cluster.replica(2).mutations.map(originOf).filter(Boolean), [2], 'the same number');
 });
 
-t.test('close() finishes a put that nobody has awaited, although it needs a session first', async (t) => {
-  const { kv } = await setUp(t, 1);
-  const put = kv.put('a', '0');
-  await kv.close();
-  t.same(await put, { revision: 1 });
-});
+t.test(
+  'close() completes a put that was not awaited, even though it must open a session first',
+  async (t) => {
+    const { kv } = await setUp(t, 1);
+    const put = kv.put('a', '0');
+    await kv.close();
+    t.same(await put, { revision: 1 });
+  },
+);
 
-t.test('a condition that does not hold is a certain answer', async (t) => {
+t.test('a false condition is a definite failure', async (t) => {
   const { kv } = await setUp(t, 1);
   const { revision } = await kv.put('a', '0');
   const code = { code: 'KVD_CONDITION_FALSE', outcome: 'not-done' };
@@ -64,7 +67,7 @@ t.test('a condition that does not hold is a certain answer', async (t) => {
   t.match(await kv.put('b', '1', { ifRevision: 0 }), { revision: revision + 2 });
 });
 
-/** The first replica closes its connection at the next mutation, without an answer. */
+/** Makes the first replica close its connection on the next mutation, without responding. */
 function killOnMutation({ cluster }: { readonly cluster: FakeCluster }): void {
   cluster.replica(1).misbehave = (request, _reply, replica) => {
     if (isUserMutation(request)) void replica.kill();
@@ -76,7 +79,7 @@ const isOutcome = (request: Request): boolean =>
   request.type === 'mutate' && decodeCommand(request.command).type === 'outcome';
 
 t.test(
-  'a refusal after an attempt that was lost is made certain: the cluster says that it never will be',
+  'a rejection after a lost attempt becomes definite once the cluster confirms that the operation will never be applied',
   async (t) => {
     const { cluster, kv } = await setUp(t, 2);
     await kv.put('a', '0');
@@ -92,11 +95,11 @@ t.test(
   },
 );
 
-t.test('the result of a lost attempt is the answer, even if a later attempt was refused', async (t) => {
+t.test('the result of a lost attempt is returned, even if a later attempt was rejected', async (t) => {
   const { cluster, kv } = await setUp(t, 2);
   await kv.put('a', '0');
   killOnMutation({ cluster });
-  // The refusal arrives before the first attempt is done.
+  // The rejection arrives before the first attempt is applied.
   cluster.replica(2).misbehave = (request, reply, replica) => {
     if (!isUserMutation(request)) return false;
     replica.answer(request);
@@ -106,7 +109,7 @@ t.test('the result of a lost attempt is the answer, even if a later attempt was 
   t.match(await kv.put('a', '1'), { revision: 2 });
 });
 
-t.test('an answer that comes while the cluster is being asked counts', async (t) => {
+t.test('a response that arrives during an outcome query is taken into account', async (t) => {
   const { cluster, kv } = await setUp(t, 2);
   await kv.put('a', '0');
   let late: ((response: Response) => void) | undefined;
@@ -124,17 +127,20 @@ t.test('an answer that comes while the cluster is being asked counts', async (t)
   t.match(await error, { outcome: 'unknown', operationId: /^1\.\d+$/ });
 });
 
-t.test('a refusal stays uncertain when the cluster cannot say what became of the operation', async (t) => {
-  const { cluster, kv } = await setUp(t, 2);
-  await kv.put('a', '0');
-  killOnMutation({ cluster });
-  cluster.replica(2).misbehave = (request) => isOutcome(request);
-  const error = await failure(kv.lease.revoke(77, { timeoutMs: 1_000 }));
-  t.match(error, { outcome: 'unknown' });
-  t.match(error.operationId, /^1\.\d+$/);
-});
+t.test(
+  'the outcome of a rejected retry stays unknown if the cluster does not respond to the outcome query',
+  async (t) => {
+    const { cluster, kv } = await setUp(t, 2);
+    await kv.put('a', '0');
+    killOnMutation({ cluster });
+    cluster.replica(2).misbehave = (request) => isOutcome(request);
+    const error = await failure(kv.lease.revoke(77, { timeoutMs: 1_000 }));
+    t.match(error, { outcome: 'unknown' });
+    t.match(error.operationId, /^1\.\d+$/);
+  },
+);
 
-t.test('the cluster can be asked about an operation with an unknown outcome', async (t) => {
+t.test('the cluster can be queried for the outcome of an operation whose outcome is unknown', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   await kv.put('a', '0');
   for (const isDone of [true, false]) {
@@ -162,7 +168,7 @@ t.test('the cluster can be asked about an operation with an unknown outcome', as
   t.equal((await failure(kv.outcome('nonsense'))).code, 'KVD_BAD_REQUEST');
 });
 
-t.test('an operation that was fenced while it was under way was certainly not done', async (t) => {
+t.test('an operation that was fenced while in flight is definitely not applied', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   await kv.put('a', '0');
   const replica = cluster.replica(1);
@@ -170,7 +176,7 @@ t.test('an operation that was fenced while it was under way was certainly not do
   replica.misbehave = (request, reply) => {
     if (!isUserMutation(request)) return false;
     replica.misbehave = () => false;
-    // The first answer is an error, and the client asks again.
+    // The first response is an error, so the client retries.
     held.push(() => reply(refusal('KVD_OUTCOME_UNKNOWN')));
     return true;
   };
@@ -206,7 +212,7 @@ t.test('a client without unknown outcomes closes its session', async (t) => {
   t.ok(cluster.commands.some((command) => command.type === 'close-session'));
 });
 
-t.test('the session and each operation carry who made the change and why', async (t) => {
+t.test('the session and each operation carry the principal and the reason for the change', async (t) => {
   const { cluster, kv } = await setUp(t, 2, { principal: 'ann' });
   await kv.put('a', '0');
   t.match(cluster.commands[0], { type: 'open-session', principal: 'ann' });
@@ -226,7 +232,7 @@ t.test('the session and each operation carry who made the change and why', async
   t.equal((await failure(connect({ endpoints: 'a:1', principal: 'x'.repeat(257) }))).code, 'KVD_BAD_REQUEST');
 });
 
-t.test('a command that may be applied twice is sent again without a number', async (t) => {
+t.test('an idempotent command is retried without a sequence number', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   let refusals = 0;
   cluster.replica(1).misbehave = (request, reply) => {
@@ -246,7 +252,7 @@ t.test('a command that may be applied twice is sent again without a number', asy
   });
 });
 
-t.test('a request that can never be done is refused before anything is sent', async (t) => {
+t.test('an invalid request is rejected before anything is sent', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   const codeOf = async (promise: Promise<unknown>) => (await failure(promise)).code;
   t.equal(await codeOf(kv.txn().then(op.put('a', '1'), op.delete('a')).commit()), 'KVD_BAD_REQUEST');
@@ -275,13 +281,13 @@ t.test('a request that can never be done is refused before anything is sent', as
   t.equal(cluster.replica(1).requests.length, 0);
 });
 
-t.test('awaiting a builder rejects and says what to call', async (t) => {
+t.test('awaiting a transaction builder rejects with a hint to call commit()', async (t) => {
   const { kv } = await setUp(t, 1);
   const builder: unknown = kv.txn().then(op.put('a', '1'));
   t.match(await failure((async () => builder)()), { code: 'KVD_BAD_REQUEST', message: /commit\(\)/ });
 });
 
-t.test('a transaction keeps its bytes when the caller changes the arrays', async (t) => {
+t.test('a transaction is unaffected if the caller modifies its buffers', async (t) => {
   const { kv } = await setUp(t, 1);
   const value = Buffer.from('before');
   const builder = kv.txn().then(op.put('a', value));
@@ -291,7 +297,7 @@ t.test('a transaction keeps its bytes when the caller changes the arrays', async
   t.equal((await kv.get('a'))?.text(), 'before');
 });
 
-t.test("a lease that cannot be kept alive is lost by its holder's clock", async (t) => {
+t.test("a lease that cannot be kept alive is considered lost according to the holder's clock", async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   const lease = await kv.lease.grant({ ttlMs: 400, keepAlive: true });
   const keepAlives = () => cluster.commands.filter(({ type }) => type === 'lease-keep-alive').length;
@@ -302,7 +308,7 @@ t.test("a lease that cannot be kept alive is lost by its holder's clock", async 
   t.match(lease.signal.reason, { code: 'KVD_LEASE_NOT_FOUND' });
 });
 
-t.test('a lease that the cluster does not know is lost at once', async (t) => {
+t.test('a lease that is unknown to the cluster is lost immediately', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   const lease = await kv.lease.grant({ ttlMs: 300_000 });
   cluster.leases.clear();
@@ -310,7 +316,7 @@ t.test('a lease that the cluster does not know is lost at once', async (t) => {
   t.ok(lease.signal.aborted);
 });
 
-t.test('a closed client keeps no lease alive, and its leases say so', async (t) => {
+t.test('closing the client stops keep-alives and aborts the signals of its leases', async (t) => {
   const { kv } = await setUp(t, 1);
   const lease = await kv.lease.grant({ ttlMs: 300_000, keepAlive: true });
   await kv.close();

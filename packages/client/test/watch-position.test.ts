@@ -1,4 +1,4 @@
-/** However often a watch subscribes anew, each event is passed on once, in order. */
+/** Tests that each event is delivered exactly once and in order, however often a watch resubscribes. */
 import type { KvEvent, WatchMessage } from '@kvd/protocol';
 import fc from 'fast-check';
 import t from 'tap';
@@ -25,7 +25,7 @@ function take(position: WatchPosition, message: WatchMessage): WatchDelivery | n
   return position.take(message);
 }
 
-t.test('a watch without a revision begins where the replica says', async (t) => {
+t.test('a watch without a start revision begins at the revision that the replica reports', async (t) => {
   const position = new WatchPosition(0);
   t.equal(position.subscribe(), 0);
   t.equal(position.startRevision, undefined);
@@ -35,7 +35,7 @@ t.test('a watch without a revision begins where the replica says', async (t) => 
   t.equal(position.subscribe(), 10);
 });
 
-t.test('a message that does not follow the last one is not passed on', async (t) => {
+t.test('a message that is not contiguous with the previous one is not delivered', async (t) => {
   const position = new WatchPosition(5);
   position.subscribe();
   take(position, { type: 'created', revision: 4 });
@@ -46,7 +46,7 @@ t.test('a message that does not follow the last one is not passed on', async (t)
   t.match(take(position, events(5, 7, false, put(6), put(7))), { previousRevision: 5, revision: 7 });
 });
 
-t.test('a subscription that begins elsewhere than requested is broken', async (t) => {
+t.test('a subscription that starts at a revision other than the requested one is broken', async (t) => {
   const position = new WatchPosition(5);
   position.subscribe();
   t.equal(take(position, events(4, 5, false, put(5))), 'broken');
@@ -56,7 +56,7 @@ t.test('a subscription that begins elsewhere than requested is broken', async (t
   t.equal(take(position, events(4, 4, false, put(4))), 'broken', 'events of earlier revisions');
 });
 
-t.test('events of a split revision are skipped when they come again', async (t) => {
+t.test('events of a split revision are skipped when they are redelivered', async (t) => {
   const position = new WatchPosition(3);
   position.subscribe();
   take(position, { type: 'created', revision: 2 });
@@ -70,7 +70,7 @@ t.test('events of a split revision are skipped when they come again', async (t) 
   t.equal(position.subscribe(), 6);
 });
 
-t.test('a revision that has fewer events when it comes again breaks the subscription', async (t) => {
+t.test('a revision that is redelivered with fewer events breaks the subscription', async (t) => {
   const position = new WatchPosition(4);
   position.subscribe();
   take(position, { type: 'created', revision: 3 });
@@ -81,7 +81,7 @@ t.test('a revision that has fewer events when it comes again breaks the subscrip
 });
 
 t.test(
-  'where nothing happens progress moves the position, so that it stays above the compaction',
+  'progress messages advance the position of an idle watch, so that it stays above the compaction revision',
   async (t) => {
     const position = new WatchPosition(1);
     position.subscribe();
@@ -97,13 +97,13 @@ t.test(
 );
 
 /**
- * A random history, and the messages of a replica about it: split anywhere, with progress messages in
+ * A random history, from which a replica's messages are generated: split at arbitrary points, with progress messages in
  * between.
  */
 const history = fc.array(fc.integer({ min: 0, max: 4 }), { minLength: 1, maxLength: 12 });
 
 t.test(
-  'through any cuts and new subscriptions every event comes once, in order, in an unbroken chain',
+  'across any splits and resubscriptions, every event is delivered once, in order and without gaps',
   async (t) => {
     fc.assert(
       fc.property(history, fc.array(fc.nat(), { minLength: 1, maxLength: 40 }), (sizes, choices) => {

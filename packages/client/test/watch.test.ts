@@ -1,6 +1,6 @@
 /**
- * Watches against replicas that send what each test says: where a watch subscribes, from which revision, and
- * what its reader gets.
+ * Tests watches against fake replicas that send scripted messages: where a watch subscribes, from which revision, and
+ * what its reader receives.
  */
 import { connect, type KvdClient, KvdError, type Watch, type WatchEvent } from '@kvd/client';
 import type { KvEvent, WatchMessage } from '@kvd/protocol';
@@ -52,7 +52,7 @@ function ended(
   return { type: 'ended', code, message: 'as told', resumeRevision };
 }
 
-/** The next events of a watch. */
+/** Reads the next events of a watch. */
 async function read(iterator: AsyncIterator<WatchEvent, void>, count: number): Promise<string[]> {
   const texts: string[] = [];
   while (texts.length < count) {
@@ -101,7 +101,7 @@ t.test('a watch sends its options and yields events as they happen', async (t) =
   await until(() => cluster.replica(1).watches.length === 0);
 });
 
-t.test('a watch whose replica dies goes on at another one from its position', async (t) => {
+t.test('a watch whose replica dies resumes from its position on another replica', async (t) => {
   const { cluster, kv } = await setUp(t, 2);
   const watch = kv.watch({ key: 'k' });
   const iterator = watch[Symbol.asyncIterator]();
@@ -118,15 +118,15 @@ t.test('a watch whose replica dies goes on at another one from its position', as
   t.equal(await watch.started, 2, 'it began once');
 });
 
-t.test('watches move to another link with the client', async (t) => {
+t.test('watches move with the client to another connection', async (t) => {
   const { cluster, kv } = await setUp(t, 2);
   kv.watch({ key: 'k' });
   (await asked(cluster, 1)).tell({ type: 'created', revision: 2 });
   cluster.elect(2);
-  // The client goes to the leader when it has something to send.
+  // The client switches to the leader when it has something to send.
   await kv.get('k');
   const moved = await until(() => {
-    // This read may be under way when the client is closed.
+    // This read may be in flight when the client is closed.
     kv.get('k').catch(() => undefined);
     return cluster.replica(2).watches[0];
   });
@@ -134,7 +134,7 @@ t.test('watches move to another link with the client', async (t) => {
   await until(() => cluster.replica(1).watches.length === 0);
 });
 
-t.test('events after a gap are not passed on: the watch asks for the missing ones', async (t) => {
+t.test('events after a gap are not delivered, and the watch requests the missing ones', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   const iterator = kv.watch({ key: 'k', fromRevision: 1 })[Symbol.asyncIterator]();
   const first = await asked(cluster, 1);
@@ -168,7 +168,7 @@ t.test('a slow reader gets as many events as the buffer holds, and the rest late
   t.same(await read(iterator, 2), ['5', '6']);
 });
 
-t.test('a watch that a replica ends for the moment resumes by itself', async (t) => {
+t.test('a watch that a replica ends with a transient error resumes automatically', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   const iterator = kv.watch({ key: 'k', fromRevision: 1 })[Symbol.asyncIterator]();
   const first = await asked(cluster, 1);
@@ -182,24 +182,27 @@ t.test('a watch that a replica ends for the moment resumes by itself', async (t)
   t.same(await read(iterator, 2), ['1', '2']);
 });
 
-t.test('a watch whose history is compacted yields what it has, then says where to begin again', async (t) => {
-  const { cluster, kv } = await setUp(t, 1);
-  const watch = kv.watch({ key: 'k', fromRevision: 1 });
-  const there = await asked(cluster, 1);
-  there.tell({ type: 'created', revision: 0 });
-  there.tell(events(0, 1, false, put(1)));
-  there.tell(ended('KVD_COMPACTED', 40));
-  const iterator = watch[Symbol.asyncIterator]();
-  t.same(await read(iterator, 1), ['1']);
-  await t.rejects(iterator.next(), { code: 'KVD_COMPACTED', compactRevision: 39, resumeRevision: 40 });
-  const refused = kv.watch({ key: 'k' });
-  (await asked(cluster, 1)).tell(ended('KVD_BAD_REQUEST', 0));
-  await t.rejects(refused.started, { code: 'KVD_BAD_REQUEST' });
-  t.match(await failure(refused), { code: 'KVD_BAD_REQUEST' });
-});
+t.test(
+  'a watch whose history was compacted yields its buffered events, then reports the revision to resume from',
+  async (t) => {
+    const { cluster, kv } = await setUp(t, 1);
+    const watch = kv.watch({ key: 'k', fromRevision: 1 });
+    const there = await asked(cluster, 1);
+    there.tell({ type: 'created', revision: 0 });
+    there.tell(events(0, 1, false, put(1)));
+    there.tell(ended('KVD_COMPACTED', 40));
+    const iterator = watch[Symbol.asyncIterator]();
+    t.same(await read(iterator, 1), ['1']);
+    await t.rejects(iterator.next(), { code: 'KVD_COMPACTED', compactRevision: 39, resumeRevision: 40 });
+    const refused = kv.watch({ key: 'k' });
+    (await asked(cluster, 1)).tell(ended('KVD_BAD_REQUEST', 0));
+    await t.rejects(refused.started, { code: 'KVD_BAD_REQUEST' });
+    t.match(await failure(refused), { code: 'KVD_BAD_REQUEST' });
+  },
+);
 
 t.test(
-  'what the program ends ends quietly: by close, by a signal, with the loop, with the client',
+  'a watch that the application ends finishes without an error: by close(), an abort signal, leaving the loop, or closing the client',
   async (t) => {
     const { cluster, kv } = await setUp(t, 1);
     const closed = kv.watch({ key: 'a' });
@@ -241,7 +244,7 @@ t.test(
   },
 );
 
-t.test('a waiting reader ends with its loop, and two readers share the events', async (t) => {
+t.test('a pending read ends when its iterator returns, and two readers share the events', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   for (const iterate of [
     (watch: Watch): AsyncIterableIterator<unknown> => watch[Symbol.asyncIterator](),
@@ -268,7 +271,7 @@ t.test('a waiting reader ends with its loop, and two readers share the events', 
   for (const result of await Promise.all(both)) t.type(result.done, 'boolean', 'each has an end');
 });
 
-t.test('a watch that is not valid is refused at the call', async (t) => {
+t.test('an invalid watch is rejected synchronously', async (t) => {
   const { kv } = await setUp(t, 1);
   t.throws(() => kv.watch({}), { code: 'KVD_BAD_REQUEST' });
   t.throws(() => kv.watch({ key: 'a', prefix: 'a' }), { code: 'KVD_BAD_REQUEST' });

@@ -1,4 +1,4 @@
-/** Tests that the commands that the page shows reach the cluster of the page. */
+/** Tests that the commands shown in the console target the console's own cluster. */
 import { test } from 'tap';
 import { commandAt, type ClusterTarget } from '../src/parts/command-text.js';
 
@@ -14,7 +14,7 @@ function typed(command: string, place: Partial<ClusterTarget> = {}): string {
   return `${start}${where}${rest}`;
 }
 
-test('a command names its cluster', async (t) => {
+test('a command includes the flags that select its cluster', async (t) => {
   const at = '-e 10.0.0.1:15000,10.0.0.2:15000';
   t.equal(typed('kvctl get a'), `kvctl ${at} get a`);
   t.equal(

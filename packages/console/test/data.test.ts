@@ -1,4 +1,4 @@
-/** Tests how keys and values of any bytes are shown and sent. */
+/** Tests how keys and values with arbitrary bytes are displayed and sent. */
 import { test } from 'tap';
 import { bytesField, bytesIn, bytesOf, encoded, shown, textOf } from '../src/api/bytes.js';
 import { occupancyOf, capacityOf } from '../src/coordination/holders.js';
@@ -13,7 +13,7 @@ import {
   spansWithin,
 } from '../src/state/key-range.js';
 
-test('keys keep all their bytes on every way', async (t) => {
+test('keys keep all their bytes through every encoding', async (t) => {
   for (const key of ['a/ä€𝄞', '', '\0', '<b>', '\ufeffa']) {
     const bytes = bytesOf(key);
     t.equal(textOf(bytes), key);
@@ -25,14 +25,14 @@ test('keys keep all their bytes on every way', async (t) => {
   t.equal(encoded(binary), '%00%FF/%80');
 });
 
-test('what cannot be seen is written out, so that no key looks like another', async (t) => {
+test('invisible characters are escaped, so that no key looks like another', async (t) => {
   t.equal(shown(bytesOf('a\nb')), String.raw`a\x0ab`);
   t.equal(shown(bytesOf('a\u202eb')), String.raw`a\u{202e}b`, 'it would turn the text around');
   t.equal(shown('\xff\x00a'), String.raw`\xff\x00a`);
   t.equal(shown(bytesOf('<b>ä</b>')), '<b>ä</b>');
 });
 
-test('JSON is laid out without changing a digit', async (t) => {
+test('JSON is pretty-printed without changing a digit', async (t) => {
   const text = '{"a":12345678901234567890,"a":[1.50,{}, "x\\"{,"],"e":[]}';
   const laidOut = readJson(text)
     ?.map((token) => token.text)
@@ -44,7 +44,7 @@ test('JSON is laid out without changing a digit', async (t) => {
   for (const other of ['12', '"a"', '{"a":', 'text', '']) t.equal(readJson(other), null);
 });
 
-test('JSON is edited laid out, and stored as it was', async (t) => {
+test('JSON is pretty-printed for editing and saved in its original format', async (t) => {
   const stored = '{"a":1.50,"b":[]}\n';
   const { text, save } = editable(stored);
   t.equal(text, '{\n  "a": 1.50,\n  "b": []\n}');
@@ -61,7 +61,7 @@ test('JSON is edited laid out, and stored as it was', async (t) => {
   t.equal(windows.save('a=1\nb=3\n'), 'a=1\r\nb=3\r\n', 'lines end as before');
 });
 
-test('who holds a lock or a semaphore', async (t) => {
+test('the holders of a lock or semaphore are derived from the capacities of its contenders', async (t) => {
   const lease = 'kvd/lock/a-2/00000000000a0000';
   t.same(
     [capacityOf(lease, false), capacityOf(lease, true), capacityOf(`${lease}-5`, false)],
@@ -74,7 +74,7 @@ test('who holds a lock or a semaphore', async (t) => {
   t.match(occupancyOf([many, many, 1, many]), { inside: 2 }, 'a writer waits for the readers');
 });
 
-test('a right may be to one key, or to those between two', async (t) => {
+test('a permission may cover a single key or a key range', async (t) => {
   const one: KeyRange = { access: 'read', from: 'a', to: 'a\0' };
   t.same([isIn('a', one), isIn('ab', one), onlyKeyOf(one), rangeText(one)], [true, false, 'a', 'a']);
   const some: KeyRange = { access: 'read', from: 'a', to: 'c' };
@@ -83,7 +83,7 @@ test('a right may be to one key, or to those between two', async (t) => {
   t.ok(isIn('z', { ...some, to: '' }), 'without an end');
 });
 
-test('a folder shows what the reader may see of it', async (t) => {
+test('a directory shows only the key ranges that the user may read', async (t) => {
   const spans = [
     { from: 'a/5', to: 'b/2' },
     { from: 'a/1', to: 'a/3' },

@@ -1,4 +1,4 @@
-/** Tests what the page makes of the last hour of all replicas. */
+/** Tests how the console aggregates the last hour of metrics from all replicas. */
 import { test } from 'tap';
 import { curvesOf, fullAt, percentile, type ReplicaHour } from '../src/hour/hour.js';
 import { type PastProblem, pastProblems, told } from '../src/hour/incidents.js';
@@ -14,7 +14,7 @@ const NONE: ReplicaHour = {
   problems: [],
 };
 
-test('the requests of all replicas are added up', async (t) => {
+test('request statistics are summed across replicas', async (t) => {
   const now = 500 * HOUR_MS;
   const row = (at: number, changes: number, times: readonly number[]) => ({ at, changes, reads: 0, times });
   const one = { ...NONE, rows: [row(now - 15_000, 15, [15, 0, 0, 0]), row(now, 30, [0, 30, 0, 0])] };
@@ -29,7 +29,7 @@ test('the requests of all replicas are added up', async (t) => {
   t.equal(percentile([0, 9], [8], 0.5), 8, 'longer than the last bound');
 });
 
-test('the day on which a disk will be full follows its trend, and not one large file', async (t) => {
+test('the disk-full forecast follows the trend and ignores a single large file', async (t) => {
   const disk = { freeBytes: 1_000, totalBytes: 9_000 };
   const freeBytes = Array.from({ length: 48 }, (_, i): [number, number] => [i * HOUR_MS, 1_480 - i * 10]);
   t.equal(fullAt({ disk, freeBytes }, 0), 100 * HOUR_MS);
@@ -38,7 +38,7 @@ test('the day on which a disk will be full follows its trend, and not one large 
   t.equal(fullAt({ disk, freeBytes: freeBytes.slice(0, 3) }, 0), null, 'too little is known');
 });
 
-test('what went wrong is told once, as the majority saw it', async (t) => {
+test('each past problem is reported once, as the majority observed it', async (t) => {
   const silent = (replica: number, at: number, until: number | null): PastProblem => ({
     what: 'silent',
     replica,
@@ -74,7 +74,7 @@ test('what went wrong is told once, as the majority saw it', async (t) => {
   t.same(cutLink.map(told), ['Replicas 1 and 2 did not hear each other for 21 s.'], 'replica 3 heard both');
 });
 
-test('what a dead replica answered stays in the charts, and failures have a line', async (t) => {
+test('requests served by a dead replica stay in the charts, and failures have their own series', async (t) => {
   const row = { at: 500 * HOUR_MS, changes: 15, reads: 0, failed: 15, times: [] };
   const { changes, failed } = curvesOf([{ ...NONE, rows: [row] }], [{ ...row, changes: 30, failed: 0 }]);
   t.same([changes.at(-1), failed.at(-1)], [3, 1]);

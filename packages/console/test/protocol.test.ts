@@ -1,4 +1,4 @@
-/** Tests what the page makes of the steps of replicas: the board, the way of a request, and traces. */
+/** Tests how the console presents the protocol steps of replicas: the board, the path of a request, and traces. */
 import { test } from 'tap';
 import { Board, furthest } from '../src/protocol/board.js';
 import { electionStory } from '../src/protocol/election-text.js';
@@ -7,7 +7,7 @@ import type { Step } from '../src/protocol/step.js';
 import { isOver, traceRequest } from '../src/protocol/request-trace.js';
 import { boardAt, readTrace } from '../src/protocol/trace.js';
 
-/** A put that replica 2 passes on to replica 1, which leads. The disk of replica 3 is held. */
+/** A put that replica 2 forwards to the leader, replica 1. The disk of replica 3 is stalled. */
 const PUT: readonly Step[] = [
   { type: 'received', at: 1, replica: 2, request: '2:1', from: 'client', kind: 'put', key: 'a' },
   { type: 'forwarded', at: 2, replica: 2, request: '2:1', to: 1, as: '2:f1' },
@@ -30,7 +30,7 @@ const PUT: readonly Step[] = [
   { type: 'answered', at: 10, replica: 2, request: '2:1' },
 ];
 
-test('while the disk of a follower is held, its cell does not reach "on disk"', async (t) => {
+test('while a follower\'s disk is stalled, its cell does not reach "on disk"', async (t) => {
   const board = new Board([1, 2, 3]);
   for (const step of PUT) board.apply(step);
   const [column] = board.columns;
@@ -50,7 +50,7 @@ test('while the disk of a follower is held, its cell does not reach "on disk"', 
   t.equal(furthest(column.cells.get(1)), 'applied', 'what it knew before still holds');
 });
 
-test('an election is a column, with the promises', async (t) => {
+test('an election is shown as a column with its promises', async (t) => {
   const board = new Board([1, 2, 3]);
   const why = 'the leader was silent for too long';
   board.apply({ type: 'probing', at: 1, replica: 3, ballot: '4.3', why });
@@ -61,7 +61,7 @@ test('an election is a column, with the promises', async (t) => {
   t.equal(board.row(3).leader, 3);
 });
 
-test('what a replica must have done, but did not tell, is shown as not told', async (t) => {
+test('a step that a replica must have taken but did not report is marked as unreported', async (t) => {
   const board = new Board([1, 2, 3]);
   const column = (slot: number) => {
     const found = board.slot(slot);
@@ -79,7 +79,7 @@ test('what a replica must have done, but did not tell, is shown as not told', as
   t.ok(board.isUntold(column(7), 3), 'it applies slots in order');
 });
 
-test('what was there before adds to what was seen, and takes nothing away', async (t) => {
+test('backfilled slot data adds to the observed steps and erases none', async (t) => {
   const board = new Board([1, 2]);
   board.apply({ type: 'proposed', at: 4, replica: 1, slot: 7, ballot: '1.1', value: 'batch', commands: 1 });
   board.apply({ type: 'durable', at: 6, replica: 2, slot: 7, ballot: '1.1' });
@@ -92,13 +92,13 @@ test('what was there before adds to what was seen, and takes nothing away', asyn
   t.match(board.slot(7), { leader: 1, at: 4 });
 });
 
-test('the board forgets the oldest', async (t) => {
+test('the board evicts its oldest columns', async (t) => {
   const board = new Board([], 3);
   for (let slot = 1; slot <= 5; slot++) board.apply({ type: 'chosen', at: slot, replica: 1, slot });
   t.match(board.columns, [{ slot: 3 }, { slot: 4 }, { slot: 5 }]);
 });
 
-test('a request is followed from the client to the answer, in whatever order replicas tell', async (t) => {
+test('a request is traced from the client to the response, regardless of the order in which replicas report', async (t) => {
   const others: Step[] = [
     { type: 'received', at: 4, replica: 1, request: '1:9', from: 'client', kind: 'put', key: 'b' },
     { type: 'durable', at: 5, replica: 1, slot: 6 },
@@ -134,7 +134,7 @@ test('a request is followed from the client to the answer, in whatever order rep
   );
 });
 
-test('a trace is played forwards and back, to where the rule broke', async (t) => {
+test('a trace can be played forward and backward, up to the invariant violation', async (t) => {
   const head = { trace: 1, seed: 7, scenario: 'crashes', replicas: [1, 2, 3] };
   const verdict = { type: 'verdict', rule: 'S6', text: 'states differ', at: 11 };
   const text = [head, ...PUT, verdict].map((line) => JSON.stringify(line)).join('\n');
@@ -146,7 +146,7 @@ test('a trace is played forwards and back, to where the rule broke', async (t) =
   t.throws(() => readTrace(`${text}\n{`, 'f'), /line 16 is no JSON/);
 });
 
-test('an election is judged by those who vote, and not by all on the board', async (t) => {
+test("an election's majority is based on the voters, not on all replicas on the board", async (t) => {
   const column = {
     type: 'election',
     ballot: '2.1',

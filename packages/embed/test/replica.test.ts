@@ -1,4 +1,4 @@
-/** Replicas inside programs: this one, and others that end in every way there is. */
+/** Tests embedded replicas, hosted by this process and by child processes that terminate in every possible way. */
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync, readlinkSync, statSync, writeFileSync } from 'node:fs';
@@ -19,7 +19,7 @@ import { freePorts } from '../../../test/support/ports.js';
 type CamelCase<S extends string> = S extends `${infer First}-${infer Rest}`
   ? `${First}${Capitalize<CamelCase<Rest>>}`
   : S;
-/** The types of the tests are checked by `npm run lint`: an option that is missing on either side fails there. */
+/** `npm run lint` type-checks the tests, so an option that is missing on either side fails there. */
 const described: Record<CamelCase<OptionName>, true> extends Record<keyof KvdSettings, true>
   ? Record<keyof KvdSettings, true> extends Record<CamelCase<OptionName>, true>
     ? true
@@ -40,13 +40,13 @@ function isRunning(pid: number): boolean {
   }
 }
 
-/** The TCP ports that a process listens on. Only Linux tells. */
+/** Counts the TCP ports that a process listens on. Linux only. */
 function portsOf(pid: number): number {
   const sockets = readdirSync(`/proc/${pid}/fd`).flatMap((fd) => {
     try {
       return readlinkSync(`/proc/${pid}/fd/${fd}`);
     } catch {
-      // It was closed meanwhile.
+      // The descriptor was closed in the meantime.
       return [];
     }
   });
@@ -59,7 +59,7 @@ function portsOf(pid: number): number {
   return listening.filter((fields) => sockets.includes(`socket:[${fields[9]}]`)).length;
 }
 
-test('a replica alone needs a folder and no port, and keeps the data', async (t) => {
+test('a standalone replica needs only a directory, opens no port, and persists its data', async (t) => {
   t.ok(described);
   const data = path.join(t.testdir({}), 'new', 'data');
   const lines: string[] = [];
@@ -90,7 +90,7 @@ test('a replica alone needs a folder and no port, and keeps the data', async (t)
   t.match(readFileSync(log, 'utf8'), /"event":"stopped"/);
 });
 
-test('a replica alone becomes one of three, and a program that hangs for 5 s stays leader', async (t) => {
+test('a standalone replica grows into a cluster of three, and stays leader while its host application blocks for 5 s', async (t) => {
   const folder = t.testdir({});
   const data = (id: number): string => path.join(folder, String(id));
   const alone = await start(t, { data: data(1) });
@@ -109,7 +109,7 @@ test('a replica alone becomes one of three, and a program that hangs for 5 s sta
   t.equal((await kv?.get('a'))?.text(), '1');
 
   const before = await first.status();
-  // Nothing of this program runs meanwhile.
+  // Blocks the host application's event loop.
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5_000);
   const after = await first.status();
   t.match(after, { ballot: before.ballot, leader: before.leader, role: 'leader' });
@@ -119,7 +119,7 @@ test('a replica alone becomes one of three, and a program that hangs for 5 s sta
   t.equal((await others[1]?.status())?.members[0]?.address, one, 'the log has its new address');
 });
 
-test('a replica that crashes is started again, until it does nothing else', async (t) => {
+test('a crashed replica is restarted, until it is in a crash loop', async (t) => {
   const replica = await start(t, { data: path.join(t.testdir({}), 'data'), log: () => undefined });
   const kv = await replica.connect({ timeoutMs: 60_000 });
   await kv.put('a', '1');
@@ -139,7 +139,7 @@ test('a replica that crashes is started again, until it does nothing else', asyn
   await t.rejects(kv.get('a'), { code: 'KVD_CLOSED' });
 });
 
-test('what cannot start says why', async (t) => {
+test('a failed start reports the reason', async (t) => {
   const folder = t.testdir({ used: {} });
   const data = path.join(folder, 'used');
   const wrong: [object, RegExp][] = [
@@ -159,7 +159,7 @@ test('what cannot start says why', async (t) => {
   await first.stop();
 });
 
-/** A program that counts its starts, says so, and ends as its argument says. */
+/** An application that counts its starts, prints the count, and terminates in the way given by its argument. */
 const PROGRAM = `
 import { startReplica } from '@kvd/embed';
 const [way, data] = process.argv.slice(2);
@@ -175,7 +175,7 @@ if (way === 'exit') process.exit(0);
 if (way === 'throw') setTimeout(() => { throw new Error('on purpose'); });
 `;
 
-test('a replica ends with its program, however that ends, and the next one goes on at once', async (t) => {
+test('a replica exits with its host application however that terminates, and the next one takes over immediately', async (t) => {
   const folder = t.testdir({});
   const file = path.join(folder, 'program.mjs');
   writeFileSync(file, PROGRAM);
@@ -184,7 +184,7 @@ test('a replica ends with its program, however that ends, and the next one goes 
   const replicas: number[] = [];
   const run = async (way: string): Promise<{ starts: number; pid: number; words?: string }> => {
     const args = [file, way, path.join(folder, 'data')];
-    // In a group of its own, as in a terminal.
+    // In its own process group, as in a terminal.
     const child = spawn(process.execPath, args, { detached: true, stdio: ['ignore', 'pipe', 'ignore'] });
     program = child;
     const ended = once(child, 'exit');
@@ -201,7 +201,7 @@ test('a replica ends with its program, however that ends, and the next one goes 
   await until(() => !replicas.some(isRunning), 'the end of all replicas');
 });
 
-test('signals that are meant for its program do not end a replica', async (t) => {
+test('signals intended for the host application do not terminate a replica', async (t) => {
   const replica = await start(t, { data: t.testdir({}) });
   const { pid } = replica;
   for (const signal of ['SIGTERM', 'SIGUSR2', 'SIGQUIT', 'SIGALRM'] as const) {
@@ -211,7 +211,7 @@ test('signals that are meant for its program do not end a replica', async (t) =>
   }
 });
 
-test('copies are replaced one by one as the manual says, while a program counts', async (t) => {
+test('a rolling restart as described in the manual loses no increments of a running counter', async (t) => {
   const folder = t.testdir({});
   const peers = (await freePorts(3)).map((port, index) => `${index + 1}=127.0.0.1:${port}`).join();
   const startCopy = (id: number) => start(t, { id, peers, data: path.join(folder, String(id)) });

@@ -1,4 +1,4 @@
-/** Tests what a client is told when a change was done, and what it returns can no longer be read. */
+/** Tests the response to a write that was applied, but whose return values can no longer be read. */
 import type { CommandResult, Response } from '@kvd/protocol';
 import { NO_TOKEN, tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
@@ -13,7 +13,7 @@ const headers = new ResponseHeaders(new FakeReplica());
 const UNKNOWN = { message: 'etcdserver: request timed out' };
 const key = Buffer.from('a');
 
-/** Every change succeeds with this result, and every read fails. */
+/** Returns a caller for which every write succeeds with this result and every read fails. */
 function callerWith(result: CommandResult, code: 'KVD_COMPACTED' | 'KVD_UNAVAILABLE'): Caller {
   const failed: Response = { type: 'error', code, message: 'it cannot be read', outcome: 'not-done' };
   const asker = {
@@ -37,7 +37,7 @@ function callerWith(result: CommandResult, code: 'KVD_COMPACTED' | 'KVD_UNAVAILA
 }
 
 for (const code of ['KVD_COMPACTED', 'KVD_UNAVAILABLE'] as const) {
-  test(`a change that was done is not said to have failed with ${code}`, async (t) => {
+  test(`a write that was applied is not reported as having failed with ${code}`, async (t) => {
     const one = PutRequest.decode(PutRequest.encode({ key, prev_kv: true }));
     await t.rejects(put(callerWith({ type: 'put', revision: 7 }, code), one), UNKNOWN);
 
@@ -51,7 +51,7 @@ for (const code of ['KVD_COMPACTED', 'KVD_UNAVAILABLE'] as const) {
   });
 }
 
-test('a change that returns what the client may not read is refused before it is done', async (t) => {
+test('a write that would return data the client may not read is rejected before it is applied', async (t) => {
   const forbidden: Response = {
     type: 'error',
     code: 'KVD_FORBIDDEN',

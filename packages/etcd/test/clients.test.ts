@@ -1,7 +1,8 @@
 /**
- * Programs on clients that others wrote, while leaders are killed: npm's etcd3, Go's clientv3 with the locks,
- * elections and transactions of its concurrency package, and JSON from Python. Each counts, and a counter must hold
- * what was acknowledged, and no more than may have been done.
+ * Runs applications built on third-party etcd clients while leaders are killed: npm's etcd3, Go's clientv3 with the
+ * locks, elections and transactions of its concurrency package, and the JSON gateway from Python. Each increments a
+ * counter, which must end up at no less than the acknowledged increments and no more than those that may have been
+ * applied.
  */
 import { spawn } from 'node:child_process';
 import path from 'node:path';
@@ -12,9 +13,9 @@ import { freePorts } from '../../../test/support/ports.js';
 
 interface Count {
   readonly done: number;
-  /** Increments that ended in an error which does not say that nothing was done. */
+  /** Increments that failed with an error that does not rule out that they were applied. */
   readonly unknown: number;
-  /** Changes that a watch was not told. */
+  /** Changes that a watch did not receive. */
   readonly missed?: number;
   /** The last such error. */
   readonly last?: string;
@@ -23,7 +24,7 @@ type Counts = Readonly<Record<string, Count>>;
 
 const SECONDS = 12;
 const PROGRAMS = path.join(import.meta.dirname, 'programs');
-/** Where Go installs itself. Not every shell has it in its path. */
+/** Go's default installation directory, which is not on every shell's PATH. */
 const GO_PATH = `${process.env.PATH}${path.delimiter}/usr/local/go/bin`;
 /** Only the first build takes long. */
 const BUILD_MS_MAX = 300_000;
@@ -31,7 +32,7 @@ const BUILD_MS_MAX = 300_000;
 t.setTimeout(BUILD_MS_MAX + 120_000);
 
 interface Ended {
-  /** Null when there is no such program. */
+  /** Null if the executable does not exist. */
   readonly code: number | null;
   readonly stdout: string;
   readonly stderr: string;
@@ -52,14 +53,14 @@ function run(command: string, args: readonly string[], timeoutMs: number): Promi
 }
 
 /**
- * Sends each request once. By default the client sends a change again that may have been done, and a software
- * transaction then takes its own work for another one's, and counts twice.
+ * Disables retries. By default the client retries a write that may have been applied; a software transaction (STM) then
+ * mistakes its own write for another client's and increments twice.
  */
 const ONCE = { execute: (send: (context: object) => unknown) => Promise.resolve(send({})) };
-/** Errors of a request that has not left. */
+/** Errors that mean that the request was never sent. */
 const NOT_SENT = /ECONNREFUSED|No connection established/;
 
-/** Counts by software transactions until the time is over. */
+/** Increments a counter with software transactions (STM) until the time is up. */
 async function countInNode(endpoints: readonly string[]): Promise<Counts> {
   const hosts = endpoints.map((endpoint) => `http://${endpoint}`);
   const etcd = new Etcd3({ hosts, faultHandling: { global: ONCE as never } });
@@ -81,7 +82,7 @@ async function countInNode(endpoints: readonly string[]): Promise<Counts> {
   return { 'node/count': { done, unknown, last } };
 }
 
-/** Kills the leader twice, and starts it again. */
+/** Kills and restarts the leader, twice. */
 async function killLeaders(cluster: TestCluster): Promise<void> {
   for (let i = 0; i < 2; i += 1) {
     await new Promise((resolve) => setTimeout(resolve, (SECONDS * 1_000) / 4));
@@ -92,12 +93,12 @@ async function killLeaders(cluster: TestCluster): Promise<void> {
   }
 }
 
-/** The command that runs the Go program, or why there is none. */
+/** Returns the command that runs the Go program, or the reason why it is unavailable. */
 async function buildGo(t: Test): Promise<readonly string[] | string> {
   const program = path.join(t.testdir(), 'count');
   const { code, stderr } = await run('go', ['build', '-o', program, '.'], BUILD_MS_MAX);
   if (code === null) return 'Go is not installed';
-  // Without a way to the modules there is nothing to test.
+  // If the Go modules cannot be downloaded, there is nothing to test.
   if (/dial tcp|no such host|proxyconnect|module lookup disabled|SIGKILL/.test(stderr))
     return `Go cannot build: ${stderr}`;
   t.equal(code, 0, stderr);
@@ -109,7 +110,7 @@ async function findPython(): Promise<readonly string[] | string> {
   return code === 0 ? ['python3', 'count.py'] : 'Python is not installed';
 }
 
-t.test('counters are right after leaders were killed, whoever counted', async (t) => {
+t.test('counters are correct after leaders were killed, with every client library', async (t) => {
   const programs = { 'Go, clientv3': await buildGo(t), 'Python, JSON': await findPython() };
   const ports = await freePorts(3);
   const endpoints = ports.map((port) => `127.0.0.1:${port}`);

@@ -1,4 +1,4 @@
-/** Drives three real replicas with npm's etcd3, the usual client of etcd in Node.js, and kvd's own. */
+/** Tests three real replicas with npm's etcd3, the usual etcd client for Node.js, together with kvd's own client. */
 import { startCluster } from '../../../test/support/cluster.js';
 import { freePorts } from '../../../test/support/ports.js';
 import { connect as connectHttp2 } from 'node:http2';
@@ -6,7 +6,7 @@ import { Etcd3 } from 'etcd3';
 import { test } from 'tap';
 import { PutRequest } from '../src/codec/kv-messages.js';
 
-test('programs written for etcd run on kvd, and their data is there for all', async (t) => {
+test('applications written for etcd run on kvd, and their data is visible to all clients', async (t) => {
   const etcdPorts = await freePorts(3);
   const cluster = await startCluster({
     replicas: 3,
@@ -18,21 +18,27 @@ test('programs written for etcd run on kvd, and their data is there for all', as
   const kv = await cluster.connect();
   t.teardown(() => kv.close());
 
-  await t.test('a new cluster is at revision 1, as in etcd, and a key has its numbers', async (t) => {
-    t.match(await etcd.getAll().exec(), { header: { revision: '1' }, count: '0' });
-    t.match(await etcd.put('a').value('1').exec(), { header: { revision: '2' } });
-    const { kvs } = await etcd.get('a').exec();
-    t.match(kvs, [{ create_revision: '2', mod_revision: '2', version: '1', lease: '0' }]);
-  });
+  await t.test(
+    'a new cluster is at revision 1, as in etcd, and a key has its revisions, version and lease',
+    async (t) => {
+      t.match(await etcd.getAll().exec(), { header: { revision: '1' }, count: '0' });
+      t.match(await etcd.put('a').value('1').exec(), { header: { revision: '2' } });
+      const { kvs } = await etcd.get('a').exec();
+      t.match(kvs, [{ create_revision: '2', mod_revision: '2', version: '1', lease: '0' }]);
+    },
+  );
 
-  await t.test('what one door writes, the other reads', async (t) => {
-    t.equal((await kv.get('a'))?.text(), '1');
-    await kv.put('b', 'from kvd');
-    t.equal(await etcd.get('b').string(), 'from kvd');
-    t.equal(await etcd.get('nothing'), null);
-  });
+  await t.test(
+    'writes through the etcd API are readable through the native API, and vice versa',
+    async (t) => {
+      t.equal((await kv.get('a'))?.text(), '1');
+      await kv.put('b', 'from kvd');
+      t.equal(await etcd.get('b').string(), 'from kvd');
+      t.equal(await etcd.get('nothing'), null);
+    },
+  );
 
-  await t.test('a transaction sees each operation after those before it', async (t) => {
+  await t.test('each operation of a transaction sees the effects of the preceding ones', async (t) => {
     const done = await etcd
       .if('a', 'Value', '==', '1')
       .and('nothing', 'Create', '==', 0)
@@ -56,7 +62,7 @@ test('programs written for etcd run on kvd, and their data is there for all', as
     });
   });
 
-  await t.test('each page of a past revision tells how many keys are left', async (t) => {
+  await t.test('each page of a read at a past revision reports how many keys remain', async (t) => {
     for (let i = 10; i < 35; i += 1) await etcd.put(`left/${i}`).value('1');
     const { header } = await etcd.get('left/34').exec();
     await etcd.delete().key('left/30');
@@ -71,7 +77,7 @@ test('programs written for etcd run on kvd, and their data is there for all', as
     t.strictSame(pages, ['10 of 25', '10 of 15', '5 of 5']);
   });
 
-  await t.test('a watcher is told of changes from the revision on that it asks for', async (t) => {
+  await t.test('a watcher receives changes from its requested start revision onward', async (t) => {
     const watch = await etcd.watch().prefix('w').startRevision('2').create();
     t.teardown(() => watch.cancel());
     const told: string[] = [];
@@ -90,7 +96,7 @@ test('programs written for etcd run on kvd, and their data is there for all', as
   });
 
   await t.test(
-    'a watcher of the past gets several revisions in one answer, whichever replica it asks',
+    'a watch from a past revision gets several revisions in one response, on every replica',
     async (t) => {
       for (const port of etcdPorts) {
         const post = (path: string, message: object): Promise<Response> =>
@@ -112,8 +118,8 @@ test('programs written for etcd run on kvd, and their data is there for all', as
     },
   );
 
-  await t.test('a lease takes its keys with it, and a lock has one holder', async (t) => {
-    // The client may keep a timer for this long after the lease has ended, and with it the process.
+  await t.test('revoking a lease deletes its keys, and a lock has only one holder', async (t) => {
+    // The client may keep a timer, and thus the process, alive for this long after the lease has ended.
     const seconds = 10;
     const lease = etcd.lease(seconds);
     await lease.put('leased').value('x').exec();
@@ -129,7 +135,7 @@ test('programs written for etcd run on kvd, and their data is there for all', as
     await lock.release();
   });
 
-  await t.test('the gateway speaks JSON on the same port', async (t) => {
+  await t.test('the JSON gateway is served on the same port', async (t) => {
     const post = async (path: string, message: object): Promise<unknown> => {
       const init = { method: 'POST', body: JSON.stringify(message) };
       return (await fetch(`http://127.0.0.1:${etcdPorts[1]}${path}`, init)).json();
@@ -153,7 +159,7 @@ test('programs written for etcd run on kvd, and their data is there for all', as
     t.match(await post('/v3/maintenance/snapshot', {}), { code: 12, message: /kvctl snapshot save/ });
   });
 
-  await t.test('what etcd refuses is refused before anything is done', async (t) => {
+  await t.test('requests that etcd rejects are rejected before anything is applied', async (t) => {
     const post = async (path: string, message: object): Promise<unknown> => {
       const init = { method: 'POST', body: JSON.stringify(message) };
       return (await fetch(`http://127.0.0.1:${etcdPorts[0]}/v3/${path}`, init)).json();
@@ -166,8 +172,8 @@ test('programs written for etcd run on kvd, and their data is there for all', as
     t.match(await post('kv/txn', { success: [without] }), { code: 5, message: /lease not found/ });
     t.match(await post('kv/range', { key, range_end: key, revision: '1000000' }), { code: 11 });
     t.equal(await etcd.get('refused'), null);
-    // Deleting a range without keys does not count as a second change of a key. Until something changes, the
-    // revision stays the same.
+    // Deleting an empty range does not count as a second change of a key. The revision stays the same until something
+    // changes.
     const [empty, all] = [
       { requestDeleteRange: { key: 'eg==', range_end: 'eg==' } },
       { requestDeleteRange: { key: 'eQ==', range_end: 'ew==' } },
@@ -185,7 +191,7 @@ test('programs written for etcd run on kvd, and their data is there for all', as
     t.match(await post('lease/timetolive', { ID: '0' }), { TTL: '-1' });
   });
 
-  await t.test('a replica that stops sends its clients away before it refuses anything', async (t) => {
+  await t.test('a replica that shuts down drains its clients before it rejects any request', async (t) => {
     const leader = await cluster.leader();
     const session = connectHttp2(`http://127.0.0.1:${etcdPorts[leader - 1]}`);
     session.on('error', () => undefined);
@@ -223,7 +229,7 @@ test('programs written for etcd run on kvd, and their data is there for all', as
     await cluster.waitReady();
   });
 
-  await t.test('a change of leaders loses nothing and does nothing twice', async (t) => {
+  await t.test('a leader change loses no write and applies none twice', async (t) => {
     const before = Number((await etcd.getAll().exec()).header.revision);
     const leader = await cluster.leader();
     const live = etcdPorts.filter((_, i) => i + 1 !== leader);

@@ -1,4 +1,4 @@
-/** The HTTP/2 of this package against the client of Node.js, and against bytes that break the protocol. */
+/** Tests this package's HTTP/2 server against the Node.js client, and against input that violates the protocol. */
 import { once } from 'node:events';
 import { type ClientHttp2Session, connect as connectHttp2, type IncomingHttpHeaders } from 'node:http2';
 import { type AddressInfo, connect, createServer } from 'node:net';
@@ -41,7 +41,7 @@ async function serve(
   return typeof bound === 'object' && bound !== null ? bound.port : 0;
 }
 
-/** Sends what came back. With `keeps` the client gets no room for it before that. */
+/** Echoes the request body. With `keeps`, the client gets no flow-control credit for it before the response. */
 function echo(stream: Stream, keeps = false): void {
   const parts: Buffer[] = [];
   let bytes = 0;
@@ -82,7 +82,7 @@ async function ask(
   return { body: Buffer.concat(parts), trailers };
 }
 
-test('messages of any size come back whole, also when many share the windows', async (t) => {
+test('messages of any size are echoed intact, even when many streams share the flow-control windows', async (t) => {
   const session = connectHttp2(`http://127.0.0.1:${await serve(t, (stream) => echo(stream))}`);
   t.teardown(() => session.close());
   const sizes = [
@@ -105,8 +105,8 @@ test('messages of any size come back whole, also when many share the windows', a
   t.pass('all came back');
 });
 
-test('many long messages at once all come to their end', async (t) => {
-  // The client has to keep what it cannot send yet.
+test('many concurrent large messages all complete', async (t) => {
+  // The client has to buffer what it cannot send yet.
   const port = await serve(t, (stream) => echo(stream, true));
   const session = connectHttp2(`http://127.0.0.1:${port}`, { maxSessionMemory: 1_000 });
   t.teardown(() => session.close());
@@ -116,14 +116,14 @@ test('many long messages at once all come to their end', async (t) => {
     for await (const part of stream as AsyncIterable<Buffer>) bytes += part.length;
     return bytes;
   });
-  // All of them begin before any of them ends, as with clients of gRPC.
+  // All streams start before any of them ends, as with gRPC clients.
   const half = Buffer.alloc(500_000);
   for (const stream of streams) stream.write(half);
   for (const stream of streams) stream.end(half);
   t.strictSame(await Promise.all(answers), Array<number>(40).fill(1_000_000));
 });
 
-test('headers are read as they were sent, whatever the client keeps in its table', async (t) => {
+test('headers are decoded as sent, whatever the client keeps in its HPACK dynamic table', async (t) => {
   const seen: ReadonlyMap<string, string>[] = [];
   const port = await serve(t, (stream, headers) => {
     seen.push(headers);
@@ -143,7 +143,7 @@ test('headers are read as they were sent, whatever the client keeps in its table
   );
 });
 
-test('a client that breaks the protocol is told to go away, and others go on', async (t) => {
+test('a client that violates the protocol gets GOAWAY, and other clients are unaffected', async (t) => {
   const port = await serve(t, (stream) => echo(stream));
   const bad: Record<string, Buffer> = {
     'data of no stream': Buffer.from([0, 0, 0, 0, 0, 0, 0, 0, 9]),
@@ -174,7 +174,7 @@ test('a client that breaks the protocol is told to go away, and others go on', a
   session.close();
 });
 
-test('what a client sent before it knew that it must go away does not cost it the answers', async (t) => {
+test('frames that a client sent before it saw GOAWAY do not cost it the responses to earlier calls', async (t) => {
   const { data, headers, continuation, window, goAway } = FRAME;
   const { endStream, endHeaders } = FLAG;
   const [asked, crossing] = [1, 3];
@@ -206,7 +206,7 @@ test('what a client sent before it knew that it must go away does not cost it th
   await until(() => seen.length === 1, 'the call to begin');
   connections[0]?.close();
   await until(() => frames().some((each) => each[3] === goAway), 'the client to be told');
-  // A header that goes into the table, which the trailers of the first call then use.
+  // A header that is added to the HPACK dynamic table, and that the trailers of the first call then reference.
   const kept = Buffer.from([0x40, 1, 'a'.charCodeAt(0), 1, 'b'.charCodeAt(0)]);
   const newest = Buffer.from([0x80 + 62]);
   const size = 16_384;
@@ -233,7 +233,7 @@ test('what a client sent before it knew that it must go away does not cost it th
   t.ok(given.length > 1, 'its data takes no room on the connection');
 });
 
-test('calls that the client gives up count until they are answered, and the next ones wait', async (t) => {
+test('canceled calls count toward the concurrency limit until their handlers finish, and later calls wait', async (t) => {
   const answers: (() => void)[] = [];
   const port = await serve(t, (stream) => {
     stream.handler = {
@@ -262,7 +262,7 @@ test('calls that the client gives up count until they are answered, and the next
   t.equal((await last).trailers['end'], 'yes');
 });
 
-test('a request over HTTP/1.1 that does not come to its end is given up', async (t) => {
+test('an incomplete HTTP/1.1 request times out', async (t) => {
   const times = { headersTimeout: 50, requestTimeout: 50, connectionsCheckingInterval: 10 };
   const ports = { replica: new FakeReplica() } as unknown as EtcdPorts;
   const gateway = new JsonGateway(
@@ -280,7 +280,7 @@ test('a request over HTTP/1.1 that does not come to its end is given up', async 
   t.match(answer.toString(), /^HTTP\/1.1 408 /);
 });
 
-test('the first bytes of a client may come one by one', async (t) => {
+test('the connection preface may arrive one byte at a time', async (t) => {
   const { server } = new EtcdServer({ replica: new FakeReplica() } as unknown as EtcdPorts);
   const sent: Buffer[] = [];
   const socket = new Duplex({

@@ -89,7 +89,7 @@ export async function startMembers(t: Test): Promise<{
   return { cluster, members, leader, follower: members.find((member) => member !== leader) as Member };
 }
 
-/** Turns authentication on. Returns the tokens of root and of a user who may only read the keys below `prefix/`. */
+/** Enables authentication. Returns the tokens of root and of a user who may only read the keys under `prefix/`. */
 export async function enableAuth(member: Member, prefix: string): Promise<{ root: string; reader: string }> {
   for (const name of ['root', 'reader']) {
     revisionOf(await member.post('auth/user/add', { name, password: 'p' }));

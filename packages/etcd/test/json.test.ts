@@ -1,4 +1,4 @@
-/** What clients of etcd's JSON gateway send, by POST and by WebSocket, to a real replica. */
+/** Tests the requests that clients of etcd's JSON gateway send, by POST and by WebSocket, against a real replica. */
 import { on, once } from 'node:events';
 import { request as requestHttp } from 'node:http';
 import type { Socket } from 'node:net';
@@ -9,7 +9,7 @@ import { until } from '../../../test/support/kvd-process.js';
 import { freePorts } from '../../../test/support/ports.js';
 import { parseExactJson } from '../src/server/lossless-json.js';
 
-/** A WebSocket, and what it has received and not read yet. */
+/** A WebSocket with a queue of its received, unread messages. */
 class Talk {
   readonly socket: WebSocket;
   readonly #messages: AsyncIterator<unknown[]>;
@@ -31,7 +31,7 @@ class Talk {
   }
 }
 
-/** Why the handshake was refused. */
+/** Returns the status and body with which the handshake was rejected. */
 async function refusalOf({ socket }: Talk): Promise<readonly [number | undefined, unknown]> {
   const [, response] = (await once(socket, 'unexpected-response')) as [
     unknown,
@@ -60,9 +60,9 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     return (await fetch(`http://${address}${path}`, { method: 'POST', body: text })).json();
   };
 
-  await t.test('a WebSocket carries a watch: one text for each message', async (t) => {
+  await t.test('a watch over WebSocket uses one text frame per message', async (t) => {
     const talk = new Talk(t, `ws://${address}/v3/watch`);
-    // Some clients end each text with a line.
+    // Some clients end each text frame with a newline.
     await talk.send(`${JSON.stringify({ create_request: { key: base64('a') } })}\n`);
     t.match(await talk.next(), { result: { created: true } });
     await talk.send({ create_request: { key: base64('b'), watch_id: '7' } });
@@ -78,7 +78,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     t.equal(await talk.next(), 'closed');
   });
 
-  await t.test('a WebSocket renews leases and tells leaders', async (t) => {
+  await t.test('lease keep-alives and election observation work over WebSocket', async (t) => {
     const { ID } = (await post('/v3/lease/grant', { TTL: 60 })) as { readonly ID: string };
     const renewal = new Talk(t, `ws://${address}/v3/lease/keepalive`);
     for (let i = 0; i < 2; i += 1) {
@@ -96,7 +96,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     t.match(await observer.next(), { result: { kv: { value: base64('y') } } });
   });
 
-  await t.test('a WebSocket is refused in words', async (t) => {
+  await t.test('a rejected WebSocket handshake gets a descriptive error', async (t) => {
     const origin = { Origin: 'http://elsewhere.example' };
     const page = new Talk(t, `ws://${address}/v3/watch`, [], origin);
     t.match(await refusalOf(page), [403, { code: 7, message: /may not use this replica/ }]);
@@ -104,7 +104,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     t.match(await refusalOf(new Talk(t, `ws://${address}/v3/nothing`)), [404, { code: 5 }]);
   });
 
-  await t.test('a request that also offers HTTP/2 is answered', async (t) => {
+  await t.test('a request that offers an upgrade to HTTP/2 gets a response', async (t) => {
     const headers = { Connection: 'Upgrade, HTTP2-Settings', Upgrade: 'h2c', 'HTTP2-Settings': 'AAMAAABk' };
     const asked = requestHttp({ port: etcdPort, path: '/v3/kv/put', method: 'POST', headers });
     asked.end(JSON.stringify({ key: base64('h2c'), value: base64('x') }));
@@ -114,7 +114,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     t.equal((await kv.get('h2c'))?.text(), 'x');
   });
 
-  await t.test('paths of older clients are those of today', async (t) => {
+  await t.test('the /v3beta paths of older clients are aliases of /v3', async (t) => {
     t.match(await post('/v3beta/kv/put', { key: base64('old'), value: base64('x') }), { header: {} });
     t.equal((await kv.get('old'))?.text(), 'x');
     const talk = new Talk(t, `ws://${address}/v3beta/watch`);
@@ -123,7 +123,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     t.match(await post('/v3alpha/kv/put', { key: base64('old') }), { code: 5 });
   });
 
-  await t.test('the id of a lease may be a number', async (t) => {
+  await t.test('a lease ID may be a JSON number', async (t) => {
     const ID = '7587818290816322434';
     t.match(await post('/v3/lease/grant', `{"TTL":60,"ID":${ID}}`), { ID, TTL: '60' });
     t.match(await post('/v3/lease/keepalive', `{"ID":${ID}}`), { result: { ID, TTL: '60' } });
@@ -134,7 +134,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     t.match(await post('/v3/kv/put', `{"key":${ID}}`), { message: 'key must be text in base64' });
   });
 
-  await t.test('base64 is taken as Go takes it', async (t) => {
+  await t.test('base64 is accepted in the same forms as in Go', async (t) => {
     const value = Buffer.from(Array.from({ length: 190 }, (_, i) => (i * 67) % 256));
     const lines = (text: string, end: string): string => text.replace(/.{76}/g, `$&${end}`) + end;
     const forms = {
@@ -149,39 +149,45 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     }
   });
 
-  await t.test('who does not lead announces nothing', async (t) => {
-    const [name, key] = [base64('nobody'), base64('nobody/1')];
-    const { ID: lease } = (await post('/v3/lease/grant', { TTL: 60 })) as { readonly ID: string };
-    for (const rev of ['0', '1', '2']) {
-      const leader = { name, key, rev, lease };
-      const refused = { code: 2, message: 'election: not leader' };
-      t.match(await post('/v3/election/proclaim', { leader, value: base64('x') }), refused, rev);
-      t.match(await post('/v3/election/resign', { leader }), { header: {} }, rev);
-    }
-    t.equal(await kv.get('nobody/1'), undefined);
-  });
+  await t.test(
+    'proclaim is rejected for a candidate that is not the leader, and resign has no effect',
+    async (t) => {
+      const [name, key] = [base64('nobody'), base64('nobody/1')];
+      const { ID: lease } = (await post('/v3/lease/grant', { TTL: 60 })) as { readonly ID: string };
+      for (const rev of ['0', '1', '2']) {
+        const leader = { name, key, rev, lease };
+        const refused = { code: 2, message: 'election: not leader' };
+        t.match(await post('/v3/election/proclaim', { leader, value: base64('x') }), refused, rev);
+        t.match(await post('/v3/election/resign', { leader }), { header: {} }, rev);
+      }
+      t.equal(await kv.get('nobody/1'), undefined);
+    },
+  );
 
-  await t.test('a watch below a compaction can go on where it is told', async (t) => {
-    const key = base64('compacted');
-    let last = '';
-    for (const value of ['1', '2', '3']) {
-      const { header } = (await post('/v3/kv/put', { key, value: base64(value) })) as {
-        readonly header: { readonly revision: string };
-      };
-      if (value === '2') last = header.revision;
-    }
-    await post('/v3/kv/compaction', { revision: last });
-    const talk = new Talk(t, `ws://${address}/v3/watch`);
-    await talk.send({ create_request: { key, start_revision: '2' } });
-    t.match(await talk.next(), { result: { created: true } });
-    t.match(await talk.next(), { result: { canceled: true, compact_revision: last } });
-    await talk.send({ create_request: { key, start_revision: last } });
-    t.match(await talk.next(), { result: { created: true } });
-    t.match(await talk.next(), { result: { events: [{ kv: { value: base64('2') } }] } });
-    t.match(await talk.next(), { result: { events: [{ kv: { value: base64('3') } }] } });
-  });
+  await t.test(
+    'a watch below the compaction revision can resume at the revision that it is given',
+    async (t) => {
+      const key = base64('compacted');
+      let last = '';
+      for (const value of ['1', '2', '3']) {
+        const { header } = (await post('/v3/kv/put', { key, value: base64(value) })) as {
+          readonly header: { readonly revision: string };
+        };
+        if (value === '2') last = header.revision;
+      }
+      await post('/v3/kv/compaction', { revision: last });
+      const talk = new Talk(t, `ws://${address}/v3/watch`);
+      await talk.send({ create_request: { key, start_revision: '2' } });
+      t.match(await talk.next(), { result: { created: true } });
+      t.match(await talk.next(), { result: { canceled: true, compact_revision: last } });
+      await talk.send({ create_request: { key, start_revision: last } });
+      t.match(await talk.next(), { result: { created: true } });
+      t.match(await talk.next(), { result: { events: [{ kv: { value: base64('2') } }] } });
+      t.match(await talk.next(), { result: { events: [{ kv: { value: base64('3') } }] } });
+    },
+  );
 
-  await t.test('a WebSocket shows its token as pages can', async (t) => {
+  await t.test('a WebSocket can present its token as a subprotocol, as browsers must', async (t) => {
     const enabled = await runProgram(kvctlBin, ['-e', cluster.address(1), '-o', 'json', 'auth', 'enable']);
     const { token } = JSON.parse(enabled.stdout) as { readonly token: string };
     const watch = { create_request: { key: base64('a') } };
@@ -200,7 +206,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
 
     const logged = (what: string): Promise<void> =>
       until(() => lines(cluster.log(1), 'request-refused').some((line) => line.includes(what)), what);
-    // There is one line a second for strangers.
+    // Rejections of unauthenticated clients are logged at most once per second.
     await until(async () => {
       t.match(await post('/v3/auth/user/list', {}), refused);
       return lines(cluster.log(1), 'none came that is valid').length > 0;
@@ -226,7 +232,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     await logged('may not read \\"c\\"');
   });
 
-  await t.test('an upload that is aborted is no error', async (t) => {
+  await t.test('an aborted upload is not logged as an error', async (t) => {
     const asked = requestHttp({ port: etcdPort, path: '/v3/auth/authenticate', method: 'POST' });
     asked.on('error', () => undefined);
     asked.setHeader('Content-Length', 1_000);
@@ -236,7 +242,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     await new Promise<void>((resolve) => asked.write(' ', () => resolve()));
     await post('/v3/kv/range', {});
     asked.destroy();
-    // Once the replica has ended, it has noticed that the client hung up.
+    // By the time the replica has exited, it has noticed that the client disconnected.
     const log = cluster.log(1);
     await cluster.stop(1);
     t.strictSame(lines(cluster.log(1), '"level":"error"'), lines(log, '"level":"error"'));
@@ -244,7 +250,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
   });
 });
 
-test('numbers of 64 bits are read exactly, and texts are left alone', (t) => {
+test('64-bit integers are parsed exactly, and strings are left unchanged', (t) => {
   const text = String.raw`{"a":[7587818290816322434, -7587818290816322434,1.5e3,5],"b":"1:7587818290816322434 \" ,7587818290816322434"}`;
   t.strictSame(parseExactJson(text), {
     a: [7587818290816322434n, -7587818290816322434n, 1500, 5],

@@ -1,6 +1,6 @@
 /**
- * What was seen at etcd 3.7.4, asked of a follower of real processes. With KVD_TEST_ETCD, the path of an etcd, the same is
- * asked of three of those.
+ * Checks behavior observed in etcd 3.7.4 against a follower in a cluster of real processes. If KVD_TEST_ETCD is the
+ * path of an etcd binary, the same checks run against three etcd members.
  */
 import { spawn } from 'node:child_process';
 import { on, once } from 'node:events';
@@ -19,13 +19,13 @@ const onlyKvd = { skip: ETCD === undefined ? false : 'etcd differs here' };
 const DENIED = { message: 'etcdserver: permission denied' };
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
-/** The fields of answers that are looked at here. */
+/** The response fields that these tests inspect. */
 interface Json {
   readonly header?: { readonly member_id: string };
   readonly [field: string]: unknown;
 }
 
-/** Starts three members, and returns their ports and the ids of their processes. */
+/** Starts three members and returns their ports and process IDs. */
 async function startThree(t: Test): Promise<readonly { readonly port: number; readonly pid: number }[]> {
   const ports = await freePorts(6);
   if (ETCD === undefined) {
@@ -64,7 +64,7 @@ async function postTo(port: number, call: string, body: object, token = ''): Pro
   return (await (await fetch(`http://127.0.0.1:${port}/v3/${call}`, request)).json()) as Json;
 }
 
-test('a follower answers as one of etcd does', async (t) => {
+test('a follower responds as an etcd follower does', async (t) => {
   const members = await startThree(t);
   let port = 0;
   await until(async () => {
@@ -84,52 +84,62 @@ test('a follower answers as one of etcd does', async (t) => {
     return [socket, async () => JSON.parse(String((await messages.next()).value[0])) as Json];
   };
 
-  await t.test('progress is told right after a watch has begun', async (t) => {
+  await t.test('a progress request is answered right after a watch is created', async (t) => {
     await post('kv/put', { key: base64('other') });
     const [socket, next] = await watch(t, 'quiet');
     socket.send(JSON.stringify({ progress_request: {} }));
     t.match(await next(), { result: { created: true } });
-    // Nothing else makes the replica speak of this watch for seconds.
+    // Nothing else would make the replica send a message for this watch for several seconds.
     const late = new Promise((resolve) => setTimeout(resolve, 4_000, 'late').unref());
     t.match(await Promise.race([next(), late]), { result: { watch_id: '-1', header: { revision: '2' } } });
   });
 
-  await t.test('idle connections are kept longer than load balancers keep them', onlyKvd, async (t) => {
+  await t.test('idle connections are kept open longer than load balancers keep them', onlyKvd, async (t) => {
     const { headers } = await fetch(`http://127.0.0.1:${port}/version`);
     t.equal(headers.get('keep-alive'), 'timeout=75');
   });
 
-  await t.test('a put keeps the value or the lease of a key that exists', async (t) => {
-    const [key, large] = [base64('kept'), base64('x'.repeat(5_000))];
-    const { ID } = await post('lease/grant', { TTL: 600 });
-    for (const keeps of [{ ignore_value: true }, { ignore_lease: true }])
-      t.match(await post('kv/put', { key, ...keeps }), { message: 'etcdserver: key not found' });
-    await post('kv/put', { key, value: large });
-    t.match(await post('kv/put', { key, lease: ID, ignore_value: true, prev_kv: true }), {
-      prev_kv: { value: large },
-    });
-    t.match(await post('kv/range', { key }), { kvs: [{ value: large, lease: ID, version: '2' }] });
-    await post('kv/put', { key, value: base64('new'), ignore_lease: true });
-    await post('kv/put', { key, ignore_value: true, ignore_lease: true });
-    t.match(await post('kv/range', { key }), { kvs: [{ value: base64('new'), lease: ID, version: '4' }] });
-    const success = [
-      { request_put: { key: base64('first') } },
-      { request_put: { key: base64('none'), ignore_value: true } },
-    ];
-    t.match(await post('kv/txn', { success }), { message: 'etcdserver: key not found' });
-    t.notOk((await post('kv/range', { key: base64('first') })).kvs, 'nothing of the transaction is done');
-  });
+  await t.test(
+    'a put with ignore_value or ignore_lease keeps the value or lease of an existing key',
+    async (t) => {
+      const [key, large] = [base64('kept'), base64('x'.repeat(5_000))];
+      const { ID } = await post('lease/grant', { TTL: 600 });
+      for (const keeps of [{ ignore_value: true }, { ignore_lease: true }])
+        t.match(await post('kv/put', { key, ...keeps }), { message: 'etcdserver: key not found' });
+      await post('kv/put', { key, value: large });
+      t.match(await post('kv/put', { key, lease: ID, ignore_value: true, prev_kv: true }), {
+        prev_kv: { value: large },
+      });
+      t.match(await post('kv/range', { key }), { kvs: [{ value: large, lease: ID, version: '2' }] });
+      await post('kv/put', { key, value: base64('new'), ignore_lease: true });
+      await post('kv/put', { key, ignore_value: true, ignore_lease: true });
+      t.match(await post('kv/range', { key }), { kvs: [{ value: base64('new'), lease: ID, version: '4' }] });
+      const success = [
+        { request_put: { key: base64('first') } },
+        { request_put: { key: base64('none'), ignore_value: true } },
+      ];
+      t.match(await post('kv/txn', { success }), { message: 'etcdserver: key not found' });
+      t.notOk((await post('kv/range', { key: base64('first') })).kvs, 'nothing of the transaction is done');
+    },
+  );
 
-  await t.test('what docs/ETCD.md lists as different is refused in words', onlyKvd, async (t) => {
-    const key = base64('nested');
-    const nested = (operation: object): object => ({ request_txn: { success: [operation] } });
-    const success = [nested({ request_put: { key } }), nested({ request_delete_range: { key } })];
-    t.match(await post('kv/txn', { success }), { code: 3, message: /changes a key at most once/ });
-    t.match(await post('auth/user/add', { name: 'two words', password: 'p' }), { code: 3, message: /name/ });
-    t.match(await post('lease/grant', { TTL: 5, ID: -5 }), { code: 3, message: /from 1 to 2\^63 - 1/ });
-    const value = Buffer.alloc(1024 * 1024 + 1).toString('base64');
-    t.match(await post('kv/put', { key, value }), { message: 'etcdserver: request is too large' });
-  });
+  await t.test(
+    'the differences listed in docs/ETCD.md are rejected with descriptive errors',
+    onlyKvd,
+    async (t) => {
+      const key = base64('nested');
+      const nested = (operation: object): object => ({ request_txn: { success: [operation] } });
+      const success = [nested({ request_put: { key } }), nested({ request_delete_range: { key } })];
+      t.match(await post('kv/txn', { success }), { code: 3, message: /changes a key at most once/ });
+      t.match(await post('auth/user/add', { name: 'two words', password: 'p' }), {
+        code: 3,
+        message: /name/,
+      });
+      t.match(await post('lease/grant', { TTL: 5, ID: -5 }), { code: 3, message: /from 1 to 2\^63 - 1/ });
+      const value = Buffer.alloc(1024 * 1024 + 1).toString('base64');
+      t.match(await post('kv/put', { key, value }), { message: 'etcdserver: request is too large' });
+    },
+  );
 
   await t.test("/metrics has the names that etcd's dashboards and alerts use", async (t) => {
     const page = await (await fetch(`http://127.0.0.1:${port}/metrics`)).text();
@@ -159,10 +169,10 @@ test('a follower answers as one of etcd does', async (t) => {
       t.ok(new RegExp(`^${line}`, 'm').test(page), line);
   });
 
-  await t.test('without a leader, who asks for one is told, and other watches wait', async (t) => {
+  await t.test('without a leader, calls that require one fail, and other watches wait', async (t) => {
     const session = connectHttp2(`http://127.0.0.1:${port}`);
     t.teardown(() => session.destroy());
-    /** Returns how the call ends. A watch is left open. */
+    /** Returns the final status of the call. A watch is left open. */
     const ask = (method: 'KV/Range' | 'Watch/Watch', onData = (): void => undefined): Promise<unknown> => {
       const call = session.request({
         ':method': 'POST',
@@ -201,7 +211,7 @@ test('a follower answers as one of etcd does', async (t) => {
       t.equal(await ask('Watch/Watch'), NO_LEADER);
       const [, newer] = await watch(t, 'later');
       t.match(await newer(), { result: { created: true } }, 'a watch begins without a leader');
-      // kvd's own clients are sent elsewhere after 10 s.
+      // kvd's native clients are redirected to another replica after 10 s.
       await until(() => performance.now() - frozenMs > 12_000, 'that time to pass');
       for (const { pid } of others) process.kill(pid, 'SIGCONT');
       await until(async () => (await post('kv/put', { key: base64('later') })).header !== undefined, 'a put');
@@ -212,7 +222,7 @@ test('a follower answers as one of etcd does', async (t) => {
     }
   });
 
-  await t.test('users have the rights that they have in etcd', async (t) => {
+  await t.test('users have the same permissions as in etcd', async (t) => {
     t.match(await post('auth/status', {}), { authRevision: '1' });
     for (const name of ['root', 'writer', 'reader', 'nobody'])
       await post('auth/user/add', { name, password: 'p' });

@@ -1,4 +1,7 @@
-/** The small calls that scripts make: hashes, alarms, defragmentation and members, by gRPC and JSON, to each replica. */
+/**
+ * Tests the maintenance and cluster calls that scripts use (hashes, alarms, defragmentation and members), over gRPC and
+ * JSON, on each replica.
+ */
 import { once } from 'node:events';
 import { connect as connectHttp2 } from 'node:http2';
 import type { AddressInfo } from 'node:net';
@@ -25,7 +28,7 @@ async function post(port: number, path: string, message: object, token?: string)
   return (await fetch(`http://127.0.0.1:${port}/v3/${path}`, init)).json();
 }
 
-/** Calls HashKV by gRPC. npm's etcd3 has this call, but looks for it under a wrong name. */
+/** Calls HashKV over gRPC. npm's etcd3 has this call, but looks it up under the wrong name. */
 async function hashByGrpc(port: number, revision: number, token = ''): Promise<unknown> {
   const session = connectHttp2(`http://127.0.0.1:${port}`);
   const stream = session.request({
@@ -49,7 +52,7 @@ async function hashByGrpc(port: number, revision: number, token = ''): Promise<u
     : { message };
 }
 
-test('scripts for etcd get the answers that they expect, from every replica', async (t) => {
+test('scripts written for etcd get the responses that they expect from every replica', async (t) => {
   const ports = await freePorts(4);
   const portOf = (id: number): number => ports[id - 1] ?? 0;
   const cluster = await startCluster({
@@ -94,7 +97,7 @@ test('scripts for etcd get the answers that they expect, from every replica', as
     t.match(await etcd.maintenance.hash(), { hash, header: { revision } });
   });
 
-  await t.test('a revision without a hash is refused as etcd does it', async (t) => {
+  await t.test('a revision without a hash is rejected as in etcd', async (t) => {
     await post(portOf(leader), 'kv/compaction', { revision: '3' });
     t.match(await hashOf(leader, 3), { hash: Number, compact_revision: '3' });
     for (const id of [leader, follower]) {
@@ -104,7 +107,7 @@ test('scripts for etcd get the answers that they expect, from every replica', as
     }
   });
 
-  await t.test('there is nothing to defragment, and no alarm', async (t) => {
+  await t.test('defragmentation is a no-op, and no alarm is raised', async (t) => {
     for (const id of [leader, follower]) {
       t.strictSame(await post(portOf(id), 'maintenance/defragment', {}), {});
       t.strictSame(Object.keys((await post(portOf(id), 'maintenance/alarm', {})) as object), ['header']);
@@ -124,7 +127,7 @@ test('scripts for etcd get the answers that they expect, from every replica', as
     t.match(await post(portOf(follower), 'maintenance/snapshot', {}), snapshot);
   });
 
-  await t.test('a member is added once it runs', async (t) => {
+  await t.test('a member can be added only once it is running', async (t) => {
     const { cluster: members } = clientOf(follower);
     const add = (address: string): Promise<unknown> =>
       post(portOf(follower), 'cluster/member/add', { peerURLs: [`http://${address}`] });
@@ -152,43 +155,54 @@ test('scripts for etcd get the answers that they expect, from every replica', as
     t.match(await update(99, '127.0.0.1:1'), { code: 5, message: /member not found/ });
   });
 
-  await t.test('with tokens, only admins may', async (t) => {
-    const kvctl = async (env: NodeJS.ProcessEnv, ...args: string[]): Promise<string> => {
-      const { stdout } = await runProgram(kvctlBin, ['-e', cluster.address(leader), '-o', 'json', ...args], {
-        env,
-      });
-      return (JSON.parse(stdout) as { readonly token: string }).token;
-    };
-    const admin = await kvctl({}, 'auth', 'enable');
-    const ben = await kvctl({ KVCTL_TOKEN: admin }, 'token', 'create', 'ben', '--read', '', '--write', '');
-    const calls = {
-      'maintenance/hash': {},
-      'maintenance/hashkv': {},
-      'maintenance/defragment': {},
-      'maintenance/alarm': { action: 'DEACTIVATE' },
-      'cluster/member/add': { peerURLs: [`http://${cluster.address(leader)}`] },
-      'cluster/member/update': { ID: leader, peerURLs: [`http://${cluster.address(leader)}`] },
-    };
-    for (const id of [leader, follower])
-      for (const [path, message] of Object.entries(calls)) {
-        t.match(await post(portOf(id), path, message), { message: /user name is empty/ }, path);
-        t.match(await post(portOf(id), path, message, ben), { code: 7, message: /permission denied/ }, path);
-        const answer = (await post(portOf(id), path, message, admin)) as { readonly message?: string };
-        t.match(answer.message ?? 'already exists', /already exists/, path);
-      }
-    t.match(
-      await post(portOf(follower), 'maintenance/alarm', {}, ben),
-      { header: {} },
-      'all may list alarms',
-    );
-    t.match(await hashByGrpc(portOf(follower), 0, ben), { message: 'etcdserver: permission denied' });
-    t.match(await hashByGrpc(portOf(follower), 0, admin), { hash: Number });
-    const asBen = clientOf(follower, { username: 'ben', password: ben });
-    await t.rejects(asBen.maintenance.defragment(), { message: /permission denied/ });
-  });
+  await t.test(
+    'with authentication enabled, maintenance and membership changes require an admin',
+    async (t) => {
+      const kvctl = async (env: NodeJS.ProcessEnv, ...args: string[]): Promise<string> => {
+        const { stdout } = await runProgram(
+          kvctlBin,
+          ['-e', cluster.address(leader), '-o', 'json', ...args],
+          {
+            env,
+          },
+        );
+        return (JSON.parse(stdout) as { readonly token: string }).token;
+      };
+      const admin = await kvctl({}, 'auth', 'enable');
+      const ben = await kvctl({ KVCTL_TOKEN: admin }, 'token', 'create', 'ben', '--read', '', '--write', '');
+      const calls = {
+        'maintenance/hash': {},
+        'maintenance/hashkv': {},
+        'maintenance/defragment': {},
+        'maintenance/alarm': { action: 'DEACTIVATE' },
+        'cluster/member/add': { peerURLs: [`http://${cluster.address(leader)}`] },
+        'cluster/member/update': { ID: leader, peerURLs: [`http://${cluster.address(leader)}`] },
+      };
+      for (const id of [leader, follower])
+        for (const [path, message] of Object.entries(calls)) {
+          t.match(await post(portOf(id), path, message), { message: /user name is empty/ }, path);
+          t.match(
+            await post(portOf(id), path, message, ben),
+            { code: 7, message: /permission denied/ },
+            path,
+          );
+          const answer = (await post(portOf(id), path, message, admin)) as { readonly message?: string };
+          t.match(answer.message ?? 'already exists', /already exists/, path);
+        }
+      t.match(
+        await post(portOf(follower), 'maintenance/alarm', {}, ben),
+        { header: {} },
+        'all may list alarms',
+      );
+      t.match(await hashByGrpc(portOf(follower), 0, ben), { message: 'etcdserver: permission denied' });
+      t.match(await hashByGrpc(portOf(follower), 0, admin), { hash: Number });
+      const asBen = clientOf(follower, { username: 'ben', password: ben });
+      await t.rejects(asBen.maintenance.defragment(), { message: /permission denied/ });
+    },
+  );
 });
 
-test('a replica whose disk is full has an alarm', async (t) => {
+test('a replica whose disk is full raises a NOSPACE alarm', async (t) => {
   const full = [1, 3];
   const ports = {
     replica: new FakeReplica(),

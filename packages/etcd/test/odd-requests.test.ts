@@ -1,4 +1,4 @@
-/** Requests that are deep, wide or malformed are refused quickly, with their cause. */
+/** Tests that deeply nested, very wide or malformed requests are rejected quickly, with the reason. */
 import t from 'tap';
 import { TxnRequest } from '../src/codec/kv-messages.js';
 import { fromJson } from '../src/codec/message-json.js';
@@ -15,7 +15,7 @@ function nested(depth: number): object {
   return request;
 }
 
-t.test('transactions nest as deeply as in etcd, and not much deeper', async (t) => {
+t.test('transactions can nest as deeply as in etcd, but not much deeper', async (t) => {
   const encode = (depth: number): Buffer => Buffer.from(TxnRequest.encode(nested(depth)));
   t.doesNotThrow(() => fromJson(TxnRequest, nested(128)));
   t.doesNotThrow(() => TxnRequest.decode(encode(128)));
@@ -36,7 +36,7 @@ t.test('a transaction with very many operations in nested branches is refused', 
   await t.rejects(txn({} as Caller, request), /too many operations/);
 });
 
-t.test('JSON with long numbers is read in linear time', async (t) => {
+t.test('JSON with long numbers is parsed in linear time', async (t) => {
   const before = process.cpuUsage();
   t.throws(() => messagesIn(`[1234567890123456,"${'\\"'.repeat(200_000)}`), /not JSON/);
   t.same(messagesIn(`[${'9'.repeat(1_000_000)},9223372036854775807]`), [[Infinity, 2n ** 63n - 1n]]);

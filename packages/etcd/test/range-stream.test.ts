@@ -1,4 +1,4 @@
-/** Tests RangeStream at a follower of real processes. */
+/** Tests RangeStream on a follower in a cluster of real processes. */
 import { KEY_BYTES_MAX } from '@kvd/protocol';
 import { connect } from 'node:http2';
 import { test } from 'tap';
@@ -24,7 +24,7 @@ test('RangeStream', async (t) => {
   const session = connect(`http://127.0.0.1:${follower.port}`);
   t.teardown(() => session.destroy());
 
-  /** Reads a stream to its end. `afterFirst` runs while the client reads nothing. */
+  /** Reads a stream to its end. `afterFirst` runs after the first chunk, while the client is not reading. */
   const stream = async (
     request: Request,
     { token = '', afterFirst = async (): Promise<unknown> => undefined } = {},
@@ -57,7 +57,7 @@ test('RangeStream', async (t) => {
   for (let i = 0; i < LARGE_KEYS; i += 1) await leader.put(`large/${10 + i}`, 'x'.repeat(600_000));
   for (const letter of 'abc') await leader.put('longest/'.padEnd(KEY_BYTES_MAX, letter));
 
-  await t.test('the chunks, merged, are the response of Range', async (t) => {
+  await t.test('the merged chunks equal the response of Range', async (t) => {
     const variants: Request[] = [
       {},
       ...[-1, 1, 10, 11, 30, 98, 99, 100].map((limit) => ({ limit })),
@@ -123,19 +123,22 @@ test('RangeStream', async (t) => {
     t.match(chunks.at(-1), { count: LARGE_KEYS, header: { revision: before?.header?.revision } });
   });
 
-  await t.test('the server reads no further than the client, so a compaction ends the stream', async (t) => {
-    const afterFirst = async (): Promise<void> => {
-      // Each of these takes longer than the server would need for a page.
-      for (let i = 0; i < 2 * LARGE_KEYS; i += 1) await range({ ...under('large'), limit: 1 });
-      revisionOf(await follower.post('kv/compaction', { revision: await leader.put('other') }));
-    };
-    const { chunks, status } = await stream(under('large'), { afterFirst });
-    t.equal(status, COMPACTED);
-    t.ok(chunks.length <= 4 && chunks.every(({ header }) => header === null), `${chunks.length} chunks`);
-    t.strictSame(await stream({ ...under('small'), revision: past }), { chunks: [], status: COMPACTED });
-  });
+  await t.test(
+    'the server applies backpressure instead of reading ahead, so a compaction ends the stream',
+    async (t) => {
+      const afterFirst = async (): Promise<void> => {
+        // Each of these takes longer than the server would need for a page.
+        for (let i = 0; i < 2 * LARGE_KEYS; i += 1) await range({ ...under('large'), limit: 1 });
+        revisionOf(await follower.post('kv/compaction', { revision: await leader.put('other') }));
+      };
+      const { chunks, status } = await stream(under('large'), { afterFirst });
+      t.equal(status, COMPACTED);
+      t.ok(chunks.length <= 4 && chunks.every(({ header }) => header === null), `${chunks.length} chunks`);
+      t.strictSame(await stream({ ...under('small'), revision: past }), { chunks: [], status: COMPACTED });
+    },
+  );
 
-  await t.test('a client that hangs up ends the call', async () => {
+  await t.test('a client that disconnects cancels the call', async () => {
     const call = new GrpcCall(session, STREAM, under('large'));
     for await (const _ of call.responses()) break;
     const labels = 'grpc_method="RangeStream",grpc_service="etcdserverpb.KV",grpc_type="server_stream"';
@@ -145,7 +148,7 @@ test('RangeStream', async (t) => {
     }, 'the call to be counted as canceled');
   });
 
-  await t.test('the whole range must be readable, for as long as the stream lasts', async (t) => {
+  await t.test('read permission on the whole range is required for the duration of the stream', async (t) => {
     const { root, reader: token } = await enableAuth(follower, 'large');
     const DENIED = '7 etcdserver: permission denied';
     t.strictSame(await stream(under('large')), { chunks: [], status: '3 etcdserver: user name is empty' });

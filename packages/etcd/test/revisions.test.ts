@@ -1,4 +1,6 @@
-/** Tests the revisions in headers, and reads and watches that meet a compaction, on three real processes. */
+/**
+ * Tests the revisions in response headers, and reads and watches that run into a compaction, on three real processes.
+ */
 import { type Test, test } from 'tap';
 import { until } from '../../../test/support/kvd-process.js';
 import { base64, enableAuth, type Json, type Member, revisionOf, startMembers } from './json-cluster.js';
@@ -26,7 +28,7 @@ async function during(
   }
 }
 
-/** The events that a new watch gets first, or the response that cancels it. */
+/** Returns the first events that a new watch receives, or the response that cancels it. */
 async function firstResponse(t: Test, member: Member, request: object, token = ''): Promise<Json> {
   const watch = await member.watch(t, request, token);
   const created = await watch.next();
@@ -38,7 +40,7 @@ test('revisions', async (t) => {
   const compact = async (revision: number): Promise<number> =>
     revisionOf(await follower.post('kv/compaction', { revision }));
 
-  await t.test('the header of a revocation names the revision that deleted its keys', async (t) => {
+  await t.test('the header of a lease revocation has the revision that deleted its keys', async (t) => {
     const watch = await leader.watch(t, { key: base64('held'), filters: ['NOPUT'] });
     await watch.next();
     await during(
@@ -68,23 +70,26 @@ test('revisions', async (t) => {
     }
   });
 
-  await t.test('the header of a grant is below the first write that uses the lease', async (t) => {
-    for (let lease = 1; lease <= 10; lease += 1) {
-      const writes: number[] = [];
-      const write = async (): Promise<void> => {
-        const { header } = await leader.post('kv/put', { key: base64('leased'), lease });
-        if (header !== undefined) writes.push(Number(header.revision));
-      };
-      let granted = 0;
-      await during(4, write, async () => {
-        granted = revisionOf(await follower.post('lease/grant', { ID: lease, TTL: 600 }));
-        await write();
-      });
-      t.equal(granted, Math.min(...writes) - 1);
-    }
-  });
+  await t.test(
+    'the header revision of a lease grant is below that of the first write that uses the lease',
+    async (t) => {
+      for (let lease = 1; lease <= 10; lease += 1) {
+        const writes: number[] = [];
+        const write = async (): Promise<void> => {
+          const { header } = await leader.post('kv/put', { key: base64('leased'), lease });
+          if (header !== undefined) writes.push(Number(header.revision));
+        };
+        let granted = 0;
+        await during(4, write, async () => {
+          granted = revisionOf(await follower.post('lease/grant', { ID: lease, TTL: 600 }));
+          await write();
+        });
+        t.equal(granted, Math.min(...writes) - 1);
+      }
+    },
+  );
 
-  await t.test('the header of a campaign names the revision that wrote its value', async (t) => {
+  await t.test('the header of a campaign has the revision that wrote its value', async (t) => {
     const { ID: lease } = await follower.post('lease/grant', { TTL: 600 });
     const campaign = (value: string): Promise<Json> =>
       follower.post('election/campaign', { name: base64('office'), lease, value: base64(value) });
@@ -117,16 +122,19 @@ test('revisions', async (t) => {
     });
   });
 
-  await t.test('a watch that starts in the future is told of no progress before its start', async (t) => {
-    const start_revision = (await follower.put('noise')) + 4;
-    const watch = await follower.watch(t, { key: base64('future'), start_revision });
-    await watch.next();
-    watch.send({ progress_request: {} });
-    for (let i = 0; i < 3; i += 1) await follower.put('future');
-    t.match(await watch.next(), { watch_id: '-1', header: { revision: String(start_revision - 1) } });
-  });
+  await t.test(
+    'a watch that starts at a future revision gets no progress notification before its start',
+    async (t) => {
+      const start_revision = (await follower.put('noise')) + 4;
+      const watch = await follower.watch(t, { key: base64('future'), start_revision });
+      await watch.next();
+      watch.send({ progress_request: {} });
+      for (let i = 0; i < 3; i += 1) await follower.put('future');
+      t.match(await watch.next(), { watch_id: '-1', header: { revision: String(start_revision - 1) } });
+    },
+  );
 
-  await t.test('a request for the present never fails as compacted', async (t) => {
+  await t.test('a request at the current revision never fails as compacted', async (t) => {
     for (let i = 0; i < 3; i += 1) await leader.put(`pages/${i}`, 'x'.repeat(600_000));
     const reads = Array.from({ length: 6 }, () => ({ request_range: { ...under('w'), count_only: true } }));
     const compare = [{ key: base64('absent'), target: 'VERSION', result: 'GREATER', version: 0 }];
@@ -155,7 +163,7 @@ test('revisions', async (t) => {
     t.equal((await follower.post('kv/range', { key: base64('unwritten') })).kvs, undefined);
   });
 
-  await t.test('without a majority, only serializable requests are answered', async (t) => {
+  await t.test('without a majority, only serializable requests succeed', async (t) => {
     const key = base64('past');
     const revision = await follower.put('past');
     const present = await follower.put('past');

@@ -1,4 +1,4 @@
-/** Deletions of a transaction: each key is deleted by the first one that names it. */
+/** Tests overlapping deletions in a transaction: each key is deleted by the first deletion that covers it. */
 import { test } from 'tap';
 import { writesOf } from '../src/kv/txn.js';
 import { TxnRequest } from '../src/codec/kv-messages.js';

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { Uploads } from '../src/server/uploads.js';
 
-test('one more open request of a stranger ends the oldest one, and none of a known client', (t) => {
+test('exceeding the limit of open unauthenticated requests evicts the oldest one, and none of an authenticated client', (t) => {
   const ended: string[] = [];
   const uploads = new Uploads({ knownBytes: 9, strangerBytes: 9, strangersMax: 2, wholeMs: 1 });
   for (const name of ['a', 'b', 'c']) {

@@ -1,4 +1,4 @@
-/** Tests what watches tell their client: revisions that come in parts, and how a watch ends. */
+/** Tests what watches send to their client: revisions that arrive in fragments, and how a watch ends. */
 import type { Request, Response, WatchMessage, WatchRequest } from '@kvd/protocol';
 import { NO_TOKEN } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
@@ -43,7 +43,7 @@ function part(type: 'put' | 'delete', more: boolean): WatchMessage {
   return { type: 'events', previous: 4, revision: 5, more, events: [event] };
 }
 
-test('the last fragment is sent even if the filters leave nothing of it', async (t) => {
+test('the last fragment is sent even if the filters remove all of its events', async (t) => {
   const { told, tell } = watchWith(t, { fragment: true, filters: [NO_PUT] });
   tell(part('put', true));
   t.strictSame(told, [], 'nothing to tell yet');
@@ -55,7 +55,7 @@ test('the last fragment is sent even if the filters leave nothing of it', async 
   ]);
 });
 
-test('a revision is told when the rest of it does not concern the watch', async (t) => {
+test('a partly received revision is sent once the rest of it turns out not to concern the watch', async (t) => {
   const { told, tell } = watchWith(t, {});
   tell(part('put', true));
   tell({ type: 'progress', revision: 4, behind: true });
@@ -64,11 +64,11 @@ test('a revision is told when the rest of it does not concern the watch', async 
   t.match(told, [{ revision: 5, events: [{ type: 0 }] }]);
 });
 
-/** The stream of a client, at a replica that is told here what to say. */
+/** Opens a client's watch stream on a fake replica whose responses the test scripts. */
 function streamWith(answerTo: (request: Request) => Promise<Response>): {
   readonly conversation: StreamListener<unknown>;
   readonly told: unknown[];
-  /** What the replica was asked, and how it answers. */
+  /** The watches opened on the replica, each with the sink through which it responds. */
   readonly opened: { readonly sink: WatchSink; readonly id: number; readonly fromRevision: number }[];
 } {
   const [told, opened]: [unknown[], { sink: WatchSink; id: number; fromRevision: number }[]] = [[], []];
@@ -76,7 +76,7 @@ function streamWith(answerTo: (request: Request) => Promise<Response>): {
     watch: (sink: WatchSink, id: number, { fromRevision }: WatchRequest) =>
       void opened.push({ sink, id, fromRevision }),
   });
-  // This replica no longer knows what its compact revision did, as after a restart.
+  // This replica no longer has the changes made by its compact revision, as after a restart.
   const ports = {
     replica,
     onWatch: () => undefined,
@@ -101,7 +101,7 @@ function streamWith(answerTo: (request: Request) => Promise<Response>): {
 const COMPACTED = { type: 'ended', code: 'KVD_COMPACTED', message: 'it is gone' } as const;
 const request = (fields: object): unknown => WatchRequestMessage.decode(WatchRequestMessage.encode(fields));
 
-test('a watch that is cancelled while it reads the past stays cancelled', async (t) => {
+test('a watch that is canceled while it reads history stays canceled', async (t) => {
   let answer: (response: Response) => void = () => undefined;
   const read = new Promise<Response>((resolve) => (answer = resolve));
   const entry = {
@@ -129,7 +129,7 @@ test('a watch that is cancelled while it reads the past stays cancelled', async 
   t.equal(told.length, 2);
 });
 
-test('where the compact revision is forgotten, only a key that outlived it can be watched from there', async (t) => {
+test('if the changes of the compact revision are unavailable, only a single key that survived it can be watched from there', async (t) => {
   const key = Buffer.from('a');
   const entry = { key, value: key, createRevision: 2, modRevision: 5, version: 2, lease: 0 };
   const REFUSED = [{ created: true }, { canceled: true, compact_revision: 7 }];
@@ -158,7 +158,7 @@ test('where the compact revision is forgotten, only a key that outlived it can b
   }
 });
 
-test('a watch that starts in the future is told of no revision that the replica has not reached', (t) => {
+test('a watch that starts at a future revision is not notified of a revision that the replica has not reached', (t) => {
   const { conversation, told, opened } = streamWith(() => Promise.reject(new Error('nothing is read')));
   const create_request = { key: Buffer.from('a'), start_revision: 1_000_001, progress_notify: true };
   conversation.onMessage(request({ create_request }));
@@ -168,7 +168,7 @@ test('a watch that starts in the future is told of no revision that the replica 
   t.end();
 });
 
-test('a watch that is cancelled before it has begun has its two answers', (t) => {
+test('a watch that is canceled before it has started gets both the created and the canceled response', (t) => {
   const { conversation, told } = streamWith(() => Promise.reject(new Error('nothing is read')));
   conversation.onMessage(request({ create_request: { key: Buffer.from('a'), watch_id: 3 } }));
   conversation.onMessage(request({ cancel_request: { watch_id: 3 } }));
@@ -176,19 +176,19 @@ test('a watch that is cancelled before it has begun has its two answers', (t) =>
   t.end();
 });
 
-test('a watch below a compaction is told the compacted revision, and nothing after that', async (t) => {
+test('a watch below the compaction gets the compact revision, and nothing after that', async (t) => {
   const { conversation, told, opened } = streamWith(() => Promise.reject(new Error('nothing is read')));
   conversation.onMessage(request({ create_request: { key: Buffer.from('a'), start_revision: 3 } }));
   const [watch] = opened;
   watch?.sink.tell(watch.id, { ...COMPACTED, resumeRevision: 6 });
-  // kvd's revision 5, up to which all is gone, is 6 at this door.
+  // kvd's revision 5, through which history is compacted, is revision 6 in the etcd API.
   t.match(told, [{ created: true }, { canceled: true, compact_revision: 6 }]);
   watch?.sink.tell(watch.id, { type: 'events', previous: 5, revision: 6, more: false, events: [] });
   watch?.sink.tell(watch.id, { ...COMPACTED, resumeRevision: 6 });
   t.equal(told.length, 2, 'it is forgotten');
 });
 
-test('a watch from the first revision of etcd is below a compaction up to the second one', (t) => {
+test('a watch from etcd revision 1 is canceled as compacted after a compaction at revision 2', (t) => {
   const { conversation, told, opened } = streamWith(() => Promise.reject(new Error('nothing is read')));
   conversation.onMessage(request({ create_request: { key: Buffer.from('a'), start_revision: 1 } }));
   const [watch] = opened;
@@ -197,7 +197,7 @@ test('a watch from the first revision of etcd is below a compaction up to the se
   t.end();
 });
 
-test('progress that is asked for before a watch has begun is told once it has', async (t) => {
+test('progress requested before a watch has started is reported once it has', async (t) => {
   const { conversation, told, opened } = streamWith(() => Promise.reject(new Error('nothing is read')));
   conversation.onMessage(request({ create_request: { key: Buffer.from('a') } }));
   conversation.onMessage(request({ progress_request: {} }));

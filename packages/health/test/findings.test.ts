@@ -1,4 +1,4 @@
-/** Tests what is said about clusters in trouble, with statuses as replicas give them. */
+/** Tests the health findings for unhealthy clusters, using statuses in the form that replicas report. */
 import { findings, type ReplicaHealth } from '@kvd/health';
 import { test } from 'tap';
 
@@ -27,12 +27,12 @@ function said(...replicas: readonly ReplicaHealth[]): string[] {
   return findings({ replicas, nowMs: 0 }).map(({ severity, sentence }) => `${severity}: ${sentence}`);
 }
 
-test('a cluster that is well needs no words', async (t) => {
+test('a healthy cluster has no findings', async (t) => {
   t.same(said(up(1), up(2), up(3)), []);
   t.same(said(), [], 'nothing is known yet');
 });
 
-test('a replica is down: the cluster works, and says what to do', async (t) => {
+test('with one replica down, the findings say that the cluster still works and what to do', async (t) => {
   const [spare, gone] = findings({ replicas: [up(1), up(2), down(3)], nowMs: 0 });
   t.match(spare, { severity: 'warning', replica: 0, sentence: /one more failure stops it: 2 of 3/ });
   t.match(gone, {
@@ -55,7 +55,7 @@ test('without a majority the alarm comes first', async (t) => {
   t.match(said(up(1, cutFrom), up(2, { leader: 3 }), silent)[0], /works, but/, 'replica 2 hears the leader');
 });
 
-test('where disks are full, the cure is room', async (t) => {
+test('if disks are full, the advice is to free space', async (t) => {
   const full = { role: 'stopped', reason: 'its log failed', roomLeftBytes: 0 };
   const [both] = said(up(1, full), up(2, { role: 'candidate' }), up(3, full));
   t.match(both, /only 1 of 3 .* can vote.*: make room on the full disks of replicas 1 and 3\.$/);
@@ -71,7 +71,7 @@ test('where disks are full, the cure is room', async (t) => {
   t.equal(said(up(1), { ...up(2, low), load }, up(3)).length, 1, 'it is said once');
 });
 
-test('a majority that lost its disks does not come back by itself', async (t) => {
+test('a majority that lost its disks raises an alarm that recommends recovery', async (t) => {
   const known = members.map((member) => ({ ...member, incarnation: 'old' }));
   const on = (id: number, incarnation: string): ReplicaHealth =>
     up(id, { role: 'learner', incarnation, members: known });
@@ -84,12 +84,12 @@ test('a majority that lost its disks does not come back by itself', async (t) =>
   t.match(said(on(1, 'old'), on(2, 'old'), on(3, 'new'))[0], /^alarm: No replica leads/, 'two are enough');
 });
 
-test('replicas that applied the same must have the same data', async (t) => {
+test('replicas that applied the same slots must have the same data', async (t) => {
   t.match(said(up(1), up(2), up(3, { stateHash: 'bb' }))[0], /^alarm: Replicas \d and 3 have different data/);
   t.same(said(up(1), up(2), up(3, { stateHash: 'bb', appliedThrough: 49 })), [], 'it is not as far yet');
 });
 
-test('a certificate is told of before it ends', async (t) => {
+test('a certificate is reported before it expires', async (t) => {
   const ends = (days: number): string[] => {
     const tls = { certExpires: new Date(days * DAY_MS).toISOString(), caExpires: '2100-01-01', problem: '' };
     return said(up(1, { tls }), up(2), up(3));
@@ -110,7 +110,7 @@ test('a full disk is an alarm, a slow one a warning', async (t) => {
   t.match(slow, [{ sentence: /does not lead/, command: '' }], 'another leader would not help');
 });
 
-test('a disk that damaged something is told of', async (t) => {
+test('data corruption on a disk is reported', async (t) => {
   const repairs = [{ atMs: DAY_MS, part: 'log', reason: 'a checksum is wrong' }];
   const [told = ''] = said(up(1), up(2), up(3, { repairs }));
   t.match(
@@ -119,7 +119,7 @@ test('a disk that damaged something is told of', async (t) => {
   );
 });
 
-test('a token that is held back is named, and no other', async (t) => {
+test('only a throttled token is reported', async (t) => {
   const use = { token: 'shop', requestsPerSecond: 9_000, bytesPerSecond: 2_048, heldBack: true };
   const busiest = [use, { ...use, token: 'quiet', heldBack: false }];
   const told = said(up(1, { busiest }), up(2), up(3));
@@ -127,7 +127,7 @@ test('a token that is held back is named, and no other', async (t) => {
   t.match(told[0], /^note: The token shop sends 9000 requests and 2 KiB a second/);
 });
 
-test('a copy of the data says how far it is', async (t) => {
+test('a snapshot transfer reports its progress', async (t) => {
   const copying = { from: 1, bytes: 300 * 1024 ** 2, ofBytes: 900 * 1024 ** 2, leftMs: 45_000 };
   t.same(said(up(1), up(2), up(3, { role: 'learner', appliedThrough: 0, copying })), [
     'note: Replica 3 copies the data of replica 1: 300 MiB of about 900 MiB, 45 s left.',
@@ -136,7 +136,7 @@ test('a copy of the data says how far it is', async (t) => {
   t.match(said(up(1), up(2), up(3, { role: 'learner', copying: unknown }))[0], /: 1 MiB so far\.$/);
 });
 
-test('a leader that is older than the others holds the level back', async (t) => {
+test('a leader on an older release than the others holds back the cluster version', async (t) => {
   const [only, ...more] = said(
     up(1, { level: 4, ownLevel: 4 }),
     up(2, { ownLevel: 5 }),
@@ -151,7 +151,7 @@ test('a leader that is older than the others holds the level back', async (t) =>
   );
 });
 
-test('a number that runs twice is one alarm', async (t) => {
+test('a replica ID that is running twice raises a single alarm', async (t) => {
   const twins = [{ id: 3, addresses: ['10.0.0.3:15000', '10.0.0.9:15000'] }];
   const [only, ...more] = said(
     up(1, { twins }),
@@ -165,7 +165,7 @@ test('a number that runs twice is one alarm', async (t) => {
   );
 });
 
-test('each command that is named can help', async (t) => {
+test('only commands that can help are suggested', async (t) => {
   const commands = (...replicas: readonly ReplicaHealth[]): string[] =>
     findings({ replicas, nowMs: 0 }).flatMap(({ command }) => (command === '' ? [] : [command]));
   const ended = (id: number): ReplicaHealth => ({ ...down(id), error: 'its certificate has expired' });
@@ -183,14 +183,14 @@ test('each command that is named can help', async (t) => {
   t.match(said(only), [/takes 900 ms/]);
 });
 
-test('a new replica of a recovered cluster is not a billion steps behind', async (t) => {
+test('a new replica of a recovered cluster is not reported as a billion slots behind', async (t) => {
   const far = { chosenThrough: 1_000_065_448, appliedThrough: 1_000_065_448 };
   t.same(said(up(1, far), up(2, far), up(3, { chosenThrough: 0, appliedThrough: 0 })), [
     'note: Replica 3 has no data yet, and catches up by itself.',
   ]);
 });
 
-test('replicas that are stuck on a command get one alarm, which names it and the way out', async (t) => {
+test('replicas that are stuck on a command raise one alarm, which names the command and the remedy', async (t) => {
   const brief = { slot: 51, index: 2, type: 'txn', error: 'RangeError' };
   const command = { type: 'txn', keys: [{ key: 'a\u001b[2J' }, { keyBase64: '/w==' }], token: 'shop' };
   const stuck = (id: number, applyFailure: object): ReplicaHealth =>

@@ -1,4 +1,4 @@
-/** Tests `kvctl archive` with real replicas. test/processes/archive.test.ts kills it more often. */
+/** Tests `kvctl archive` with real replicas. test/processes/archive.test.ts kills the archiver more often. */
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -10,12 +10,12 @@ import { http, until } from '../../../test/support/kvd-process.js';
 import { freePorts } from '../../../test/support/ports.js';
 import { testSeed } from '../../../test/support/random.js';
 
-test('an archive that is killed under load has every revision', async (t) => {
+test('an archiver that is killed under load still archives every revision', async (t) => {
   await tellArchiveStory(t, { seed: testSeed(), kills: 2, revisions: 2, writes: 200 });
 });
 
-test('a moment is chosen by its time; a gap is shown, and nothing in it can be restored', async (t) => {
-  // It keeps next to nothing of its log.
+test('a restore point is selected by timestamp; a gap is reported, and no revision within it can be restored', async (t) => {
+  // With these flags the replica retains almost none of its log.
   const flags = ['--snapshot-slots', '1', '--alpha', '16'];
   let program = kvdBin;
   const cluster = await startCluster({ replicas: 1, flags, programOf: () => program });
@@ -66,7 +66,7 @@ test('a moment is chosen by its time; a gap is shown, and nothing in it can be r
 
   await archiver.end('SIGTERM');
   await cluster.stop(1);
-  // It forgets the archive, as after a day.
+  // Make the replica forget the archiver, as it would after a day.
   for (const name of ['log-readers', 'kept-log'])
     rmSync(path.join(cluster.dataDir(1), name), { recursive: true, force: true });
   await cluster.restart(1);
@@ -93,7 +93,7 @@ test('a moment is chosen by its time; a gap is shown, and nothing in it can be r
   const had = await contentOf(kv);
   await restored(t, cluster, archiver, [], async (copy) => t.same(await contentOf(copy), had));
 
-  // The gap alone is worth exit 1. A flipped bit is found as well, and named.
+  // The gap alone causes exit code 1. A flipped bit is also detected, and its file is named.
   t.match(await archiver.kvctl('check'), { code: 1, stdout: /"damages":\[\]/ });
   const name = readdirSync(archiver.directory).findLast((file) => file.endsWith('.part')) ?? '';
   const file = path.join(archiver.directory, name);
@@ -106,7 +106,8 @@ test('a moment is chosen by its time; a gap is shown, and nothing in it can be r
   const damaged = await archiver.kvctl('restore', '--revision', String(third), ...peers);
   t.match(damaged, { code: 4, stderr: new RegExp(name) }, 'nothing is made of it');
 
-  // When replicas and archive say that three days have passed, all but the present is older than a day.
+  // Once the clocks of the replica and the archiver are three days ahead, everything but the current state is older
+  // than a day.
   const ahead = (bin: string): string => {
     const file = path.join(archiver.directory, '..', `${path.basename(bin)}-ahead.mjs`);
     const shift = 'const now = Date.now; Date.now = () => now() + 3 * 86_400_000;';

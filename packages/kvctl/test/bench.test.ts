@@ -1,7 +1,4 @@
-/**
- * Tests the parts of `kvctl bench` that need no cluster: when operations begin, what is counted, the report,
- * and bad usage.
- */
+/** Tests the parts of `kvctl bench` that need no cluster: pacing, measurement, the report, and usage errors. */
 import { KvdError } from '@kvd/client';
 import { PassThrough } from 'node:stream';
 import t from 'tap';
@@ -22,7 +19,7 @@ const given: BenchArgs = {
   keep: false,
 };
 
-t.test('a closed loop begins at once, and counts only after the warm-up', async (t) => {
+t.test('a closed loop starts operations immediately, and counts them only after the warm-up', async (t) => {
   let nowMs = 0;
   const bounds = { beginMs: 0, measureMs: 10, endMs: 100, count: 2 };
   const pacer = new ClosedLoop(bounds, () => nowMs);
@@ -40,7 +37,7 @@ t.test('a closed loop begins at once, and counts only after the warm-up', async 
   t.equal(timed.take(), null, 'stopped');
 });
 
-t.test('an open loop begins operations when they are due', async (t) => {
+t.test('an open loop starts operations when they are due', async (t) => {
   let nowMs = 1_000;
   const bounds = { beginMs: 1_000, measureMs: 1_000, endMs: 1_050, count: Number.POSITIVE_INFINITY };
   const pacer = new OpenLoop(bounds, 100, () => nowMs);
@@ -87,41 +84,44 @@ t.test('an open loop ends after its count, or when it is stopped', async (t) => 
   t.equal(stopped.skipped, 0);
 });
 
-t.test('the meter: latencies count by the start of an operation, throughput by its end', async (t) => {
-  const meter = new Meter();
-  t.equal(meter.measuredMs, 0);
-  meter.open(1_000);
-  meter.succeeded('put', 900, 950);
-  meter.succeeded('put', 990, 1_010);
-  for (let i = 1; i <= 1_000; i++) meter.succeeded('put', 1_000, 1_000 + i);
-  meter.succeeded('get', 1_500, 1_501, false);
-  meter.failed('put', 1_700, new KvdError('KVD_OUTCOME_UNKNOWN', ''));
-  meter.failed('get', 1_700, new KvdError('KVD_TIMEOUT', ''));
-  meter.failed('get', 1_800, new KvdError('KVD_TIMEOUT', ''));
-  meter.failed('get', 900, new KvdError('KVD_TIMEOUT', ''));
-  meter.close(2_000);
-  meter.succeeded('put', 1_999, 3_999);
-  meter.succeeded('put', 2_000, 2_001);
-  t.equal(meter.measuredMs, 1_000);
-  const put = meter.figures(['put']);
-  t.equal(put.throughput, 1_001);
-  t.equal(put.count, 1_001);
-  const near = (value: number | null, expected: number): boolean =>
-    value !== null && Math.abs(value - expected) <= expected / 500;
-  t.ok(near(put.min, 1) && near(put.p50, 501) && near(put.p90, 901) && near(put.p99, 991));
-  t.ok(near(put['p99.9'], 1_000) && near(put.max, 2_000), 'the slow one at the end is there');
-  t.ok(near(put.mean, (500_500 + 2_000) / 1_001));
-  t.same(put.errors, { KVD_OUTCOME_UNKNOWN: 1 });
-  const all = meter.figures();
-  t.equal(all.count, 1_002);
-  t.equal(all.throughput, 1_002);
-  t.equal(all.absent, 1);
-  t.same(all.errors, { KVD_OUTCOME_UNKNOWN: 1, KVD_TIMEOUT: 2 });
-  t.same(meter.kinds, ['put', 'get']);
-  t.throws(() => meter.failed('put', 1_500, new TypeError('ours')), TypeError, 'a bug is no figure');
-});
+t.test(
+  "the meter attributes latency by an operation's start time, and throughput by its end time",
+  async (t) => {
+    const meter = new Meter();
+    t.equal(meter.measuredMs, 0);
+    meter.open(1_000);
+    meter.succeeded('put', 900, 950);
+    meter.succeeded('put', 990, 1_010);
+    for (let i = 1; i <= 1_000; i++) meter.succeeded('put', 1_000, 1_000 + i);
+    meter.succeeded('get', 1_500, 1_501, false);
+    meter.failed('put', 1_700, new KvdError('KVD_OUTCOME_UNKNOWN', ''));
+    meter.failed('get', 1_700, new KvdError('KVD_TIMEOUT', ''));
+    meter.failed('get', 1_800, new KvdError('KVD_TIMEOUT', ''));
+    meter.failed('get', 900, new KvdError('KVD_TIMEOUT', ''));
+    meter.close(2_000);
+    meter.succeeded('put', 1_999, 3_999);
+    meter.succeeded('put', 2_000, 2_001);
+    t.equal(meter.measuredMs, 1_000);
+    const put = meter.figures(['put']);
+    t.equal(put.throughput, 1_001);
+    t.equal(put.count, 1_001);
+    const near = (value: number | null, expected: number): boolean =>
+      value !== null && Math.abs(value - expected) <= expected / 500;
+    t.ok(near(put.min, 1) && near(put.p50, 501) && near(put.p90, 901) && near(put.p99, 991));
+    t.ok(near(put['p99.9'], 1_000) && near(put.max, 2_000), 'the slow one at the end is there');
+    t.ok(near(put.mean, (500_500 + 2_000) / 1_001));
+    t.same(put.errors, { KVD_OUTCOME_UNKNOWN: 1 });
+    const all = meter.figures();
+    t.equal(all.count, 1_002);
+    t.equal(all.throughput, 1_002);
+    t.equal(all.absent, 1);
+    t.same(all.errors, { KVD_OUTCOME_UNKNOWN: 1, KVD_TIMEOUT: 2 });
+    t.same(meter.kinds, ['put', 'get']);
+    t.throws(() => meter.failed('put', 1_500, new TypeError('ours')), TypeError, 'a bug is no figure');
+  },
+);
 
-t.test('the meter: without operations there are no latencies', async (t) => {
+t.test('the meter reports no latencies without operations', async (t) => {
   const meter = new Meter();
   meter.open(1_000, 2_000);
   meter.close(500);
@@ -150,7 +150,7 @@ t.test('settings: defaults depend on other options', async (t) => {
   t.match(toSetting({ ...given, connections: 100 }), { inFlight: 100 });
 });
 
-/** Runs kvctl in this process. Nobody answers at the endpoint. */
+/** Runs kvctl in this process. Nothing listens at the endpoint. */
 async function endOf(words: readonly string[]): Promise<{ exitCode: number; message: string }> {
   try {
     const exitCode = await runCli(['-e', '127.0.0.1:1', '--timeout', '50', 'bench', ...words]);
@@ -160,7 +160,7 @@ async function endOf(words: readonly string[]): Promise<{ exitCode: number; mess
   }
 }
 
-t.test('bad usage', async (t) => {
+t.test('invalid arguments exit with a usage error', async (t) => {
   for (const [words, said] of [
     [[], /^<workload> is missing: kvctl bench <workload>/],
     [['nonsense'], /ycsb-a/],
@@ -193,7 +193,7 @@ t.test('bad usage', async (t) => {
   }
 });
 
-t.test('good usage gets as far as asking', async (t) => {
+t.test('valid arguments get as far as contacting the cluster', async (t) => {
   for (const words of [
     ['put'],
     ['get', '--value-size', '1048576', '--in-flight', '65'],
@@ -257,7 +257,7 @@ t.test('the report has all figures', async (t) => {
   t.ok(!JSON.stringify(fields).includes('Infinity'));
 });
 
-t.test('for watch the figures at the top are those of its events', async (t) => {
+t.test('for the watch workload, the top-level figures are those of its events', async (t) => {
   const setting = toSetting({ ...given, workload: 'watch', watchers: 2 });
   const meter = new Meter();
   meter.open(0, 1_000);

@@ -1,6 +1,6 @@
 /**
- * Tests `kvctl cert` on real files and sockets: Node's TLS and openssl judge what it makes. Commands run in this
- * process, but for one.
+ * Tests `kvctl cert` with real files and sockets; Node's TLS and openssl validate the certificates that it creates. All
+ * commands but one run in this process.
  */
 import { spawnSync } from 'node:child_process';
 import { createPublicKey, X509Certificate } from 'node:crypto';
@@ -41,7 +41,7 @@ async function cert(...words: readonly string[]): Promise<Answer> {
   }
 }
 
-/** Makes a CA with certificates for the hosts a, b and 127.0.0.1, and for the client ada. */
+/** Creates a CA with certificates for the hosts a, b and 127.0.0.1, and for the client ada. */
 async function makeAll(t: Test): Promise<string> {
   const dir = path.join(t.testdir({}), 'tls');
   t.match(await cert('create', '--dir', dir, '--hosts', 'a,b,127.0.0.1', '--client', 'ada'), { exitCode: 0 });
@@ -63,7 +63,7 @@ async function listen<S extends Server>(t: Test, server: S): Promise<number> {
   return (server.address() as AddressInfo).port;
 }
 
-/** Starts a server that takes only clients with a certificate, and answers with the name in it. */
+/** Starts a server that requires a client certificate and responds with its common name. */
 function startServer(t: Test, options: TlsOptions): Promise<number> {
   const server = createServer({ requestCert: true, rejectUnauthorized: true, ...options }, (socket) => {
     socket.on('error', () => undefined).resume();
@@ -72,7 +72,10 @@ function startServer(t: Test, options: TlsOptions): Promise<number> {
   return listen(t, server);
 }
 
-/** Returns what the server answers, or why there is no connection. `host` is the name that it must have. */
+/**
+ * Returns the server's response, or the reason why the connection failed. `host` is the name that the server's
+ * certificate must have.
+ */
 async function ask(
   port: number,
   host: string,
@@ -93,7 +96,7 @@ async function ask(
   }
 }
 
-test('hosts and clients of a CA trust each other, and none of another CA', async (t) => {
+test('hosts and clients of one CA trust each other, but not those of another CA', async (t) => {
   const dir = await makeAll(t);
   const other = path.join(t.testdirName, 'other');
   t.match(await cert('create', '--dir', other, '--client', 'eve'), { exitCode: 0 });
@@ -117,7 +120,7 @@ test('hosts and clients of a CA trust each other, and none of another CA', async
   }
 });
 
-test('a client cannot pass for a replica, even if it has the name of one', async (t) => {
+test("a client cannot impersonate a replica, even if it has a replica's name", async (t) => {
   const dir = path.join(t.testdir({}), 'tls');
   await cert('create', '--dir', dir, '--client', 'a');
   await cert('create', '--dir', dir, '--hosts', 'b');
@@ -130,7 +133,7 @@ test('a client cannot pass for a replica, even if it has the name of one', async
   t.equal(certificate.checkHost('a', { subject: 'never' }), undefined);
 });
 
-test('openssl takes the certificates by its strict rules, each for its purpose', { skip }, async (t) => {
+test("the certificates pass openssl's strict verification, each for its own purpose", { skip }, async (t) => {
   const dir = await makeAll(t);
   const verify = (name: string, purpose: string) => {
     const args = ['verify', '-x509_strict', '-purpose', purpose, '-CAfile', 'ca.pem', `${name}.pem`];
@@ -144,7 +147,7 @@ test('openssl takes the certificates by its strict rules, each for its purpose',
   t.not(verify('ada', 'sslserver'), 0);
 });
 
-test('names are in the certificate as others use them', async (t) => {
+test('host names and IP addresses are stored in the form that TLS clients verify', async (t) => {
   const dir = path.join(t.testdir({}), 'tls');
   const long = `${'x'.repeat(60)}.${'y'.repeat(60)}.example`;
   const hosts = `Node-1.Example.com,[::1],::ffff:127.0.0.1,kvd_2,bücher.example,${long}`;
@@ -164,7 +167,7 @@ test('names are in the certificate as others use them', async (t) => {
   t.equal(last.subjectAltName, 'DNS:last, DNS:localhost, IP Address:127.0.0.1', '--hosts twice: both count');
 });
 
-test('bad names and numbers are refused, and nothing is made', async (t) => {
+test('invalid names and numbers are rejected, and nothing is created', async (t) => {
   const dir = path.join(t.testdir({}), 'tls');
   const refusals: readonly (readonly [words: readonly string[], message: RegExp])[] = [
     [['--hosts', '*.example.com'], /has a wildcard/],
@@ -201,7 +204,7 @@ test('bad names and numbers are refused, and nothing is made', async (t) => {
   t.notOk(fs.existsSync(dir));
 });
 
-test('nothing that exists is replaced unless --overwrite says so, and never the CA', async (t) => {
+test('existing files are replaced only with --overwrite, and the CA never is', async (t) => {
   const dir = await makeAll(t);
   const contents = () => Object.fromEntries(fs.readdirSync(dir).map((file) => [file, read(dir, file)]));
   const before = contents();
@@ -231,7 +234,7 @@ test('nothing that exists is replaced unless --overwrite says so, and never the 
   t.ok(parsed(dir, 'a').verify(parsed(dir, 'ca').publicKey));
 });
 
-test('what a crash or a slip left out is made again from the key', async (t) => {
+test('a certificate that is missing after a crash or a mistake is recreated from its key', async (t) => {
   const dir = await makeAll(t);
   const [key, ca] = [read(dir, 'a.key'), parsed(dir, 'ca')];
   fs.rmSync(path.join(dir, 'a.pem'));
@@ -243,7 +246,7 @@ test('what a crash or a slip left out is made again from the key', async (t) => 
   t.equal(await ask(port, 'a', credentials(dir, 'b')), 'b', 'older certificates are of this CA, too');
 });
 
-test('renew keeps names, keys and CA, and leaves what is not of the CA', async (t) => {
+test('renew keeps the names, keys and CA, and skips files that this CA did not issue', async (t) => {
   const dir = path.join(t.testdir({}), 'tls');
   await cert(
     'create',
@@ -287,7 +290,7 @@ test('renew keeps names, keys and CA, and leaves what is not of the CA', async (
   t.equal(await ask(port, '127.0.0.1', credentials(dir, 'ada')), 'ada');
 });
 
-/** Makes a CA `daysAgo`, with a certificate for the host a that ended a year later. */
+/** Creates a CA dated `daysAgo` days ago, with a certificate for the host a that is valid for one year from then. */
 async function makeOld(dir: string, daysAgo: number): Promise<string> {
   fs.mkdirSync(dir, { recursive: true });
   const files = new CertificateFiles(dir);
@@ -308,7 +311,7 @@ async function makeOld(dir: string, daysAgo: number): Promise<string> {
   return dir;
 }
 
-test('a CA near its end is renewed, and the old and the new one trust the same certificates', async (t) => {
+test('a CA close to expiry is renewed, and the old and new CA certificates trust the same certificates', async (t) => {
   const dir = await makeOld(t.testdir({}), 3_650 - 100);
   const oldCa = read(dir, 'ca.pem');
   const made = await cert('create', '--dir', dir, '--hosts', 'b', '-o', 'json');
@@ -335,7 +338,7 @@ test('a CA near its end is renewed, and the old and the new one trust the same c
   }
 });
 
-test('a CA that has ended makes nothing until it is renewed', async (t) => {
+test('an expired CA issues nothing until it is renewed', async (t) => {
   const dir = await makeOld(t.testdir({}), 3_651);
   t.match(await cert('create', '--dir', dir, '--hosts', 'b'), {
     exitCode: 4,
@@ -350,7 +353,7 @@ test('a CA that has ended makes nothing until it is renewed', async (t) => {
   t.match(await cert('show', path.join(dir, 'a.pem')), { exitCode: 0, text: /364 days left/ });
 });
 
-test('without a whole CA nothing is made, and the message says what is missing', async (t) => {
+test('with an incomplete CA nothing is created, and the error says what is missing', async (t) => {
   const dir = await makeAll(t);
   const other = path.join(t.testdirName, 'other');
   await cert('create', '--dir', other, '--hosts', 'x');
@@ -377,7 +380,7 @@ test('without a whole CA nothing is made, and the message says what is missing',
   });
 });
 
-test('a CA with an RSA key signs, too', { skip }, async (t) => {
+test('a CA with an RSA key can also sign', { skip }, async (t) => {
   const dir = t.testdir({});
   const args =
     'req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.pem -days 3000 -subj /O=Lab/CN=Lab'.split(' ');
@@ -388,7 +391,7 @@ test('a CA with an RSA key signs, too', { skip }, async (t) => {
   for (const version of VERSIONS) t.equal(await ask(port, 'a', credentials(dir, 'ada'), version), 'ada');
 });
 
-test('show says for whom a certificate is, from whom and until when', async (t) => {
+test('show prints the subject, issuer and expiry of a certificate', async (t) => {
   const dir = await makeAll(t);
   const file = (name: string) => path.join(dir, name);
   t.match(await cert('show', file('a.pem')), {
@@ -417,7 +420,7 @@ test('show says for whom a certificate is, from whom and until when', async (t) 
   t.match({ status, stdout }, { status: 0, stdout: /^for {4}host a\n/ });
 });
 
-test('show gets the certificate of a replica, also of one that requires a certificate of clients', async (t) => {
+test('show fetches the certificate of a replica, even if the replica requires client certificates', async (t) => {
   const dir = await makeAll(t);
   const own = credentials(dir, '127.0.0.1');
   const shown = { exitCode: 0, text: /^for {4}host 127\.0\.0\.1\n/ };
@@ -425,7 +428,7 @@ test('show gets the certificate of a replica, also of one that requires a certif
   t.match(await cert('show', `127.0.0.1:${required}`), shown);
   const older = await startServer(t, { ...own, maxVersion: 'TLSv1.2', requestCert: false });
   t.match(await cert('show', `127.0.0.1:${older}`), shown);
-  // TLS 1.2 ends the handshake before the certificate can be had.
+  // With TLS 1.2 the handshake fails before the certificate can be retrieved.
   const both = await startServer(t, { ...own, maxVersion: 'TLSv1.2' });
   t.match(await cert('show', `127.0.0.1:${both}`), { exitCode: 1, text: /it refused the connection/ });
   const port = await startServer(t, credentials(dir, 'a'));
@@ -435,7 +438,7 @@ test('show gets the certificate of a replica, also of one that requires a certif
   t.match(await cert('show', `127.0.0.1:${expired}`, '-o', 'json'), { exitCode: 1, text: /"valid":false/ });
 });
 
-test('show says why an address has no certificate', async (t) => {
+test('show explains why no certificate could be fetched from an address', async (t) => {
   const plain = await listen(
     t,
     createPlainServer((socket) =>

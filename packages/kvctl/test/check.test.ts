@@ -28,7 +28,7 @@ test('a linearizable history: exit 0', (t) => {
   t.end();
 });
 
-test('a history that is not linearizable: exit 1, with the violation on stdout and a page in the file', (t) => {
+test('a history that is not linearizable: exit 1, with the violation on stdout and an HTML report in the file', (t) => {
   const page = path.join(t.testdir(), 'out.html');
   t.match(check(['-', '--report', page], PUT + STALE), {
     status: 1,
@@ -47,7 +47,7 @@ test('a history that is not linearizable: exit 1, with the violation on stdout a
   t.end();
 });
 
-test('a write that the final reads miss: exit 1, even if the history is linearizable', (t) => {
+test('a write that is missing from the final reads: exit 1, even if the history is linearizable', (t) => {
   const final = '{"op":"final","replica":"3","key":"k","value":null}\n';
   t.match(check(['-'], PUT + final), {
     status: 1,
@@ -56,7 +56,7 @@ test('a write that the final reads miss: exit 1, even if the history is lineariz
   t.end();
 });
 
-test('a final value that no order explains: exit 1, and that read is shown', (t) => {
+test('a final value that no ordering explains: exit 1, and that read is shown', (t) => {
   const more = [
     '{"client":"a","op":"put","key":"k","value":"2","start":4,"outcome":"unknown"}',
     '{"client":"b","op":"get","key":"k","value":"2","start":5,"end":6,"outcome":"ok"}',

@@ -28,7 +28,7 @@ const five: Layout = {
   sampleLoaded: true,
 };
 
-t.test('a layout is saved and found again', async (t) => {
+t.test('a layout is saved and read back', async (t) => {
   const dir = path.join(t.testdir(), 'data');
   t.equal(readLayout(dir), null);
   writeLayout(dir, five);
@@ -65,21 +65,24 @@ t.test('the options of a failed first start are kept, and may be changed', async
   t.match(layoutOf({ replicas: 3, flags: [] }), { replicas: 3, port: 26_200, flags: [] });
 });
 
-t.test('a directory is created with its parents, or the error names the one that cannot be', async (t) => {
-  const base = t.testdir({ file: '' });
-  makeDirectory(path.join(base, 'a', 'b'));
-  makeDirectory(path.join(base, 'a', 'b'));
-  t.ok(existsSync(path.join(base, 'a', 'b')));
-  t.throws(() => makeDirectory(path.join(base, 'file', 'b')), { exitCode: 4, message: /file is a file/ });
-  // Here mkdir with `recursive` never returns in Node.js 20.
-  if (existsSync('/proc/self'))
-    t.throws(() => writeLayout('/proc/foo/bar', five), {
-      exitCode: 4,
-      message: 'cannot create the directory /proc/foo: no such file or directory',
-    });
-});
+t.test(
+  'a directory is created with its parents, or the error names the one that cannot be created',
+  async (t) => {
+    const base = t.testdir({ file: '' });
+    makeDirectory(path.join(base, 'a', 'b'));
+    makeDirectory(path.join(base, 'a', 'b'));
+    t.ok(existsSync(path.join(base, 'a', 'b')));
+    t.throws(() => makeDirectory(path.join(base, 'file', 'b')), { exitCode: 4, message: /file is a file/ });
+    // For this path, mkdir with `recursive` never returns in Node.js 20.
+    if (existsSync('/proc/self'))
+      t.throws(() => writeLayout('/proc/foo/bar', five), {
+        exitCode: 4,
+        message: 'cannot create the directory /proc/foo: no such file or directory',
+      });
+  },
+);
 
-t.test('a replica that joins gets the next number, and removed ones are not listed', async (t) => {
+t.test('a joining replica gets the next ID, and removed replicas are not listed', async (t) => {
   const dir = path.join(t.testdir(), 'data');
   const cluster = new LocalCluster(dir, { ...five, replicas: 3, joined: [] });
   t.same([cluster.add(false), cluster.add(true)], [4, 5]);
@@ -95,7 +98,7 @@ t.test('a replica that joins gets the next number, and removed ones are not list
   t.equal(new LocalCluster(dir, readLayout(dir) ?? five).add(false), 6);
 });
 
-t.test('a pid file finds its own process, paused or not, and no other', async (t) => {
+t.test('a pid file identifies its own process, paused or not, and no other', async (t) => {
   const file = path.join(t.testdir(), 'x.pid');
   t.equal(readProcessFile(file), null);
   const child = spawn(process.execPath, ['-e', 'setInterval(() => {}, 1000)'], { stdio: 'ignore' });
@@ -130,7 +133,7 @@ t.test('a second npm start in the same directory is refused while the first one 
   t.notOk(existsSync(path.join(dir, 'start.pid')));
 });
 
-t.test('the live view reports replicas that end and leaders that change', async (t) => {
+t.test('the live view reports replica exits and leader changes', async (t) => {
   const replica = (id: number, state: 'running' | 'paused' | 'stopped', pid: number | null) => ({
     id,
     address: `127.0.0.1:1500${id}`,
@@ -157,7 +160,7 @@ t.test('the live view reports replicas that end and leaders that change', async 
   ]);
 });
 
-t.test('a status line has all fields, reachable or not', async (t) => {
+t.test('a status line has all fields, whether or not the replica is reachable', async (t) => {
   const one: ReplicaReport = report(1, 'leader', { chosenThrough: 20, appliedThrough: 20 });
   const two: ReplicaReport = { id: 2, address: 'h:2', reachable: false, error: 'refused', status: {} };
   const three: ReplicaReport = report(3, 'follower', { chosenThrough: 9, appliedThrough: 8 });
@@ -177,7 +180,7 @@ t.test('a status line has all fields, reachable or not', async (t) => {
   }
 });
 
-t.test('the status says what is wrong, and what helps', async (t) => {
+t.test('the status reports problems and their remedies', async (t) => {
   const open = {
     exposure: 'it is open',
     local: true,
@@ -204,14 +207,14 @@ t.test('the status says what is wrong, and what helps', async (t) => {
   t.equal(findingsText([report(1, 'leader')], none, 0), '', 'all is well');
 });
 
-t.test('the status tells builds apart', async (t) => {
+t.test('the status distinguishes different builds', async (t) => {
   const reports = ['0.1.0', '0.2.0+161eec6', '0.1.0'].map((version, index) =>
     report(index + 1, 'follower', { version }),
   );
   t.equal(versionText(reports), 'kvd 0.1.0: replicas 1, 3\nkvd 0.2.0+161eec6: replica 2\n');
 });
 
-t.test('an unreachable replica lags as far as the leader knows', async (t) => {
+t.test('an unreachable replica shows the lag that the leader reports for it', async (t) => {
   const gone: ReplicaReport = {
     id: 2,
     address: 'h:2',
@@ -226,7 +229,7 @@ t.test('an unreachable replica lags as far as the leader knows', async (t) => {
   t.match(row, /h:2 +│ unreachable │ 7 +│ connection refused +│/, 'and says once that it is gone');
 });
 
-t.test('a full disk is in the notes as soon as the reserve is used', async (t) => {
+t.test('the notes report a full disk as soon as the reserve is in use', async (t) => {
   const leader = report(1, 'leader', { ready: true });
   const low = report(2, 'follower', { ready: true, roomLeftBytes: 61.5 * 1024 ** 2 });
   const reason = 'its log failed, so it does not vote';
@@ -258,33 +261,36 @@ t.test('a table that is too wide still shows what is wrong', async (t) => {
   }
 });
 
-t.test('a silent replica is waited for once, and one that is not ready is asked why', async (t) => {
-  const asked: string[] = [];
-  const silent = await replica(t, (url) => {
-    asked.push(`silent ${url}`);
-    return null;
-  });
-  const status = {
-    id: 1,
-    role: 'candidate',
-    ready: false,
-    reason: '',
-    members: [{ id: 2, address: silent }],
-  };
-  const one = await replica(t, (url) => {
-    asked.push(`one ${url}`);
-    if (url === '/v1/status') return [200, status];
-    return [503, { code: 'KVD_UNAVAILABLE', message: 'no leader is known' }];
-  });
-  const reports = await fetchReplicaReports([one, silent], 60_000, 300);
-  t.match(reports, [
-    { id: 1, reachable: true, status: { ready: false, reason: 'no leader is known' } },
-    { id: 2, address: silent, reachable: false, error: /^did not answer within \d+ ms$/ },
-  ]);
-  t.same(asked.sort(), ['one /readyz', 'one /v1/status', 'silent /v1/status']);
-});
+t.test(
+  'an unresponsive replica is waited for only once, and one that is not ready is queried for the reason',
+  async (t) => {
+    const asked: string[] = [];
+    const silent = await replica(t, (url) => {
+      asked.push(`silent ${url}`);
+      return null;
+    });
+    const status = {
+      id: 1,
+      role: 'candidate',
+      ready: false,
+      reason: '',
+      members: [{ id: 2, address: silent }],
+    };
+    const one = await replica(t, (url) => {
+      asked.push(`one ${url}`);
+      if (url === '/v1/status') return [200, status];
+      return [503, { code: 'KVD_UNAVAILABLE', message: 'no leader is known' }];
+    });
+    const reports = await fetchReplicaReports([one, silent], 60_000, 300);
+    t.match(reports, [
+      { id: 1, reachable: true, status: { ready: false, reason: 'no leader is known' } },
+      { id: 2, address: silent, reachable: false, error: /^did not answer within \d+ ms$/ },
+    ]);
+    t.same(asked.sort(), ['one /readyz', 'one /v1/status', 'silent /v1/status']);
+  },
+);
 
-t.test('once a replica has answered, silent ones get less time', async (t) => {
+t.test('once a replica has responded, unresponsive ones get a shorter timeout', async (t) => {
   const silent = await replica(t, () => null);
   const members = [{ id: 2, address: silent }];
   const one = await replica(t, () => [200, { id: 1, role: 'leader', members }]);
@@ -310,7 +316,7 @@ t.test('each kind of error has its exit code', async (t) => {
   t.equal(exitCodeOf(new KvdError('KVD_SESSION_EXPIRED', 'x')), 5);
 });
 
-/** Serves the HTTP answers of a replica. Null: it never answers. */
+/** Serves a fake replica's HTTP responses. If `answer` returns null, it never responds. */
 async function replica(
   t: Test,
   answer: (url: string) => [status: number, json: object] | null,

@@ -1,6 +1,6 @@
 /**
- * Tests that bad usage is reported before any replica is asked (exit 2). test/processes tests what the
- * commands do.
+ * Tests that usage errors are reported before any replica is contacted (exit 2). test/processes tests what the commands
+ * do.
  */
 import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
@@ -10,7 +10,7 @@ import { exitCodeOf } from '../src/errors.js';
 import { printable, printableAs } from '../src/io/bytes.js';
 import { asTyped, typedName } from '../src/paths.js';
 
-/** Runs kvctl in this process. Nobody answers at the endpoint. */
+/** Runs kvctl in this process. Nothing listens at the endpoint. */
 async function endOf(words: readonly string[]): Promise<{ exitCode: number; message: string }> {
   try {
     const exitCode = await runCli(['-e', '127.0.0.1:1', '--timeout', '50', ...words]);
@@ -20,7 +20,7 @@ async function endOf(words: readonly string[]): Promise<{ exitCode: number; mess
   }
 }
 
-t.test('bad usage of the commands that work on data', async (t) => {
+t.test('invalid arguments to the data commands are usage errors', async (t) => {
   for (const args of [
     ['put', 'a', '1', '--if-absent', '--if-revision', '1'],
     ['put', 'a', '1', '--if-revision', 'x'],
@@ -56,7 +56,8 @@ t.test('bad usage of the commands that work on data', async (t) => {
     ['lock', '--', 'true'],
     ['lock', 'm', 'true'],
     ['lock', 'm', '--ttl', '0'],
-    // Node.js turns every name that is not UTF-8 into this. Two different names would be one lock.
+    // Node.js replaces invalid UTF-8 in arguments with this character, so two different names would refer to the same
+    // lock.
     ['lock', '\uFFFD', '--', 'true'],
     ['lock', '--hex', 'ff', '--', 'true'],
     ['elect', '\uFFFD'],
@@ -83,8 +84,8 @@ t.test('bad usage of the commands that work on data', async (t) => {
   }
 });
 
-t.test('errors use the words that were typed', async (t) => {
-  t.capture(process.stderr, 'write', () => true); // the help
+t.test('error messages quote the arguments as they were typed', async (t) => {
+  t.capture(process.stderr, 'write', () => true); // suppress the help text
   const cases: [words: string[], exitCode: number, message: string | RegExp][] = [
     [
       ['put', 'a', 'b', 'c'],
@@ -153,7 +154,7 @@ t.test('errors use the words that were typed', async (t) => {
   }
 });
 
-t.test('where nobody listens, commands say so without waiting for a replica', async (t) => {
+t.test('if nothing is listening, commands report it without waiting for a replica', async (t) => {
   for (const words of [
     ['get', 'a'],
     ['put', 'a', '1'],
@@ -171,7 +172,7 @@ t.test('where nobody listens, commands say so without waiting for a replica', as
   t.match(texts, [/^kvctl: no kvd runs at 127\.0\.0\.1:1: kvctl cluster up /]);
 });
 
-t.test('good usage gets as far as asking the cluster', async (t) => {
+t.test('valid arguments get as far as contacting the cluster', async (t) => {
   for (const args of [
     ['put', 'a', '1', '--if-revision', '0'],
     ['put', '--', '-k', '--v'],
@@ -198,7 +199,7 @@ t.test('good usage gets as far as asking the cluster', async (t) => {
   }
 });
 
-/** Returns what runCli prints, and checks that it ends with 0. */
+/** Returns what runCli prints, and checks that it exits with 0. */
 async function printed(t: Test, words: readonly string[]): Promise<string> {
   const writes = [t.capture(process.stdout, 'write', () => true), t.capture(console, 'log')];
   const exitCode = await runCli(words);
@@ -208,7 +209,7 @@ async function printed(t: Test, words: readonly string[]): Promise<string> {
   return texts.join('\n');
 }
 
-t.test('help and version are printed when nothing else is asked for, in English', async (t) => {
+t.test('help and version are printed, in English, when nothing else is requested', async (t) => {
   t.intercept(process, 'env', { value: { ...process.env, LC_ALL: 'de_DE.UTF-8' } });
   t.match(await printed(t, ['put', '--help']), /^kvctl put <key> <value>\n[^]*Options:/);
   t.match(await printed(t, ['--help']), /Commands:/);
@@ -220,7 +221,7 @@ t.test('help and version are printed when nothing else is asked for, in English'
 });
 
 t.test(
-  'a person who asks for help after a key gets it, and a script learns that nothing was done',
+  '--help after a key prints the help, and exits with a usage error so that scripts see that nothing was done',
   async (t) => {
     const said = t.capture(process.stderr, 'write', () => true);
     t.match(await endOf(['put', 'k', '--help']), { exitCode: 2, message: /^nothing was done/ });
@@ -232,7 +233,7 @@ t.test(
   },
 );
 
-t.test('messages show kvctl as it was typed', async (t) => {
+t.test('messages refer to kvctl by the name that it was invoked with', async (t) => {
   const PATH = '/usr/bin:/opt/kvd/bin';
   t.equal(typedName({ PATH, _: 'bin/kvctl' }), 'bin/kvctl');
   t.equal(typedName({ PATH, _: '/opt/kvd/bin/kvctl' }), 'kvctl', 'the shell finds it');
@@ -244,7 +245,7 @@ t.test('messages show kvctl as it was typed', async (t) => {
   );
 });
 
-t.test('bytes that are no text are listed as they would be typed', async (t) => {
+t.test('binary data is printed in the form in which it would be typed', async (t) => {
   t.equal(printable(Buffer.of(0xff, 0xfe)), 'base64://4=');
   t.equal(printableAs('base64', Buffer.of(0xff, 0xfe)), 'base64://4=');
   t.equal(printableAs('hex', Buffer.of(0xff, 0xfe)), 'hex:fffe');
@@ -256,7 +257,7 @@ t.test('completion offers options once a dash is typed', async (t) => {
     t.match(await printed(t, ['--get-yargs-completions', 'kvctl', 'scan', typed]), /--limit\n/);
 });
 
-t.test('help may stand before a command or after it', async (t) => {
+t.test('help works both before and after a command', async (t) => {
   const bin = fileURLToPath(new URL('../../../bin/kvctl', import.meta.url));
   const ask = (...words: string[]) => spawnSync(process.execPath, [bin, ...words], { encoding: 'utf8' });
   const { status, stdout } = ask('help', 'lease', 'grant');

@@ -1,4 +1,4 @@
-/** Tests the sentences of `kvctl explain`, from lines as `GET /v1/slots` gives them. */
+/** Tests the text output of `kvctl explain`, given lines as `GET /v1/slots` returns them. */
 import t from 'tap';
 import { type ReplicaTimes, type SlotLine, timelineText } from '../src/explain/slot-timeline.js';
 
@@ -24,7 +24,7 @@ const line: SlotLine = {
   replicas: [leader, { ...NOWHERE, id: 2, accepted: AT + 1 }, { ...NOWHERE, id: 3, silent: true }],
 };
 
-t.test('a change is followed from its arrival to where each replica is', async (t) => {
+t.test('a change is traced from its arrival to its current state on each replica', async (t) => {
   t.equal(
     timelineText(line, null),
     [
@@ -42,26 +42,29 @@ t.test('a change is followed from its arrival to where each replica is', async (
   );
 });
 
-t.test('what nobody remembers is said to be forgotten, and what is known is told', async (t) => {
-  const time = '2026-01-02T03:04:05.000Z';
-  const old = { ...line, slot: null, ballot: null, time, replicas: [] };
-  t.match(
-    timelineText(old, null),
-    /^put a by ada .*, revision 9, at 2026-01-02T03:04:05\.000Z\.\n.* is forgotten/,
-  );
-  const restarted = { ...line, time, replicas: [{ ...NOWHERE, id: 1 }] };
-  t.match(
-    timelineText(restarted, null),
-    /No replica remembers .* Replica 1 led, and took it up at 2026.*\nReplica 1 remembers nothing/,
-  );
-  t.match(
-    timelineText({ ...line, value: 'noop', commands: [], revision: null }, null),
-    /^Nothing: .*, in slot 12/,
-  );
-  const range = { kind: 'delete-range', from: 'a/', toBase64: '/w==' };
-  t.match(
-    timelineText({ ...line, commands: [put, range] }, range),
-    /^delete-range a\/ to base64:\/w==, revision 9/,
-  );
-  t.match(timelineText({ ...line, commands: [put, range] }, null), /^2 changes:\n {2}put a/);
-});
+t.test(
+  'details that no replica retains are reported as forgotten, and the known ones are shown',
+  async (t) => {
+    const time = '2026-01-02T03:04:05.000Z';
+    const old = { ...line, slot: null, ballot: null, time, replicas: [] };
+    t.match(
+      timelineText(old, null),
+      /^put a by ada .*, revision 9, at 2026-01-02T03:04:05\.000Z\.\n.* is forgotten/,
+    );
+    const restarted = { ...line, time, replicas: [{ ...NOWHERE, id: 1 }] };
+    t.match(
+      timelineText(restarted, null),
+      /No replica remembers .* Replica 1 led, and took it up at 2026.*\nReplica 1 remembers nothing/,
+    );
+    t.match(
+      timelineText({ ...line, value: 'noop', commands: [], revision: null }, null),
+      /^Nothing: .*, in slot 12/,
+    );
+    const range = { kind: 'delete-range', from: 'a/', toBase64: '/w==' };
+    t.match(
+      timelineText({ ...line, commands: [put, range] }, range),
+      /^delete-range a\/ to base64:\/w==, revision 9/,
+    );
+    t.match(timelineText({ ...line, commands: [put, range] }, null), /^2 changes:\n {2}put a/);
+  },
+);

@@ -1,7 +1,7 @@
 /**
- * `kvctl load --from` on a real replica. A small server answers as etcd 3.7.4 did: fixtures/etcd.jsonl has what
- * its JSON gateway was asked and said, when it had 70 keys app/00 to app/69, keys with bytes that are no text, and
- * two keys under a lease of an hour, of which two minutes had passed. What was asked has no limits and revisions here.
+ * Tests `kvctl load --from` against a real replica. A small server replays etcd 3.7.4: fixtures/etcd.jsonl holds the
+ * requests and responses recorded at its JSON gateway when it had 70 keys app/00 to app/69, keys with binary data, and
+ * two keys under a one-hour lease, of which two minutes had elapsed. The recorded requests omit limits and revisions.
  */
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -32,7 +32,7 @@ const RECORDED = readFileSync(path.join(import.meta.dirname, 'fixtures/etcd.json
   .map((line) => JSON.parse(line) as Recorded);
 const USER_TOKEN = 'recorded.7';
 
-/** Answers as it was recorded. `asked` gets the path of each request. */
+/** Replays the recorded responses. The path of each request is appended to `asked`. */
 function etcd({
   needsUser = false,
   change = (text: string) => text,
@@ -110,7 +110,7 @@ async function serveTls(
 }
 
 t.test(
-  'everything is moved with leases and their time left, and a second time nothing is left to do',
+  'all keys are migrated with their leases and remaining TTLs, and a second run copies only what differs',
   async (t) => {
     const from = `http://${await serve(t, etcd())}`;
     const first = await load(['--from', from]);
@@ -134,19 +134,22 @@ t.test(
   },
 );
 
-t.test('a prefix alone; keys that only kvd has stay, unless they are to be deleted', async (t) => {
-  const from = `http://${await serve(t, etcd())}`;
-  await kv.put('app/more', '1');
-  await kv.put('other', '1');
-  const args = ['--from', from, '--prefix', 'app/'];
-  const kept = await load(args);
-  t.match(kept, { code: 0, stderr: /only in kvd: 1 key \(app\/more\)/, told: { keys: 70, onlyHere: 1 } });
-  t.match(await load([...args, '--delete']), { code: 0, told: { deleted: 1, onlyHere: 0 } });
-  t.equal(await kv.get('app/more'), undefined);
-  t.ok(await kv.get('other'));
-});
+t.test(
+  'a single prefix can be migrated; keys that exist only in kvd are kept unless --delete is given',
+  async (t) => {
+    const from = `http://${await serve(t, etcd())}`;
+    await kv.put('app/more', '1');
+    await kv.put('other', '1');
+    const args = ['--from', from, '--prefix', 'app/'];
+    const kept = await load(args);
+    t.match(kept, { code: 0, stderr: /only in kvd: 1 key \(app\/more\)/, told: { keys: 70, onlyHere: 1 } });
+    t.match(await load([...args, '--delete']), { code: 0, told: { deleted: 1, onlyHere: 0 } });
+    t.equal(await kv.get('app/more'), undefined);
+    t.ok(await kv.get('other'));
+  },
+);
 
-t.test('by TLS, as a user', async (t) => {
+t.test('migration works over TLS with user authentication', async (t) => {
   const { url, ca } = await serveTls(t, etcd({ needsUser: true }));
   const env = { ...process.env, KVCTL_FROM_PASSWORD: 'secret' };
   t.intercept(process, 'env', { value: env });
@@ -156,12 +159,12 @@ t.test('by TLS, as a user', async (t) => {
   t.match(await load([...args, '--from-user', 'root']), { code: 4, stderr: /authentication failed/ });
   t.match(await load(args), { code: 4, stderr: /user name is empty/ });
   t.match(await load(['--from', url]), { code: 3, stderr: /certificate.*: --from-ca/ });
-  // The server asks for no certificate, so what is shown only has to be one.
+  // The server does not request a client certificate, so any certificate will do here.
   const wrong = await load([...args, '--from-cert', ca, '--from-key', '/does/not/exist']);
   t.match(wrong, { code: 2, stderr: /--from-key: \/does\/not\/exist/ });
 });
 
-t.test('a login that etcd no longer takes is made again', async (t) => {
+t.test('the login is repeated when etcd no longer accepts its token', async (t) => {
   const asked: string[] = [];
   const recorded = etcd({ needsUser: true, asked });
   let requests = 0;
@@ -176,7 +179,7 @@ t.test('a login that etcd no longer takes is made again', async (t) => {
   t.same(asked.slice(0, 2), ['/v3/auth/authenticate', '/v3/auth/authenticate']);
 });
 
-t.test('what cannot be moved is named', async (t) => {
+t.test('whatever cannot be migrated is reported', async (t) => {
   const large = Buffer.alloc(2 ** 20 + 1, 'x').toString('base64');
   const grown = (text: string) => text.replace(Buffer.from('value 42').toString('base64'), large);
   const from = `http://${await serve(t, etcd({ change: grown }))}`;
@@ -186,7 +189,7 @@ t.test('what cannot be moved is named', async (t) => {
     { code: 1, stderr: /left out, .*1 key \(app\/42\)/, told: { tooLarge: 1 } },
   );
 
-  // The last 52 bits of the two ids are the same.
+  // The low 52 bits of the two IDs are the same.
   const twins = await serve(t, ({ url }, response) => {
     const leases = [{ ID: '1749827243740683597' }, { ID: '1821884837778611533' }];
     const answer = url === '/v3/lease/leases' ? { leases } : { TTL: '100', grantedTTL: '100' };

@@ -1,4 +1,4 @@
-/** Tests how `kvctl load` reads files of settings: the choice of format, each format's rules, and the limits. */
+/** Tests how `kvctl load` parses configuration files: format detection, each format's rules, and the limits. */
 import t, { type Test } from 'tap';
 import { readEntries, type ReadOptions } from '../src/load/read.js';
 
@@ -141,7 +141,7 @@ t.test('YAML: null, tags, aliases and merge keys', async (t) => {
   ]);
 });
 
-t.test('a file never gives a blend of settings that it does not contain', async (t) => {
+t.test('colliding keys and documents never merge into settings that the file does not contain', async (t) => {
   await refuses(t, [
     ['a.yaml', 'a/b: 1\na:\n  b: 2', /^3: .*line 1 would both become the key a\/b/],
     ['a.toml', '"a/0" = 1\na = [2]', /^2: .*both become the key a\/0/],
@@ -211,7 +211,7 @@ t.test('a no-break space is named as the cause', async (t) => {
   ]);
 });
 
-t.test('a small file that would expand without bounds is refused', async (t) => {
+t.test('a small file that would expand without bound is rejected', async (t) => {
   const doubling = repeated(40, (n) => `a${n + 1}: &a${n + 1} [*a${n}, *a${n}]\n`);
   const long = 'x'.repeat(90_000);
   await refuses(t, [

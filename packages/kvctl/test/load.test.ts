@@ -1,4 +1,4 @@
-/** Tests which entries `kvctl load` finds in files as people and programs write them. */
+/** Tests which entries `kvctl load` parses from handwritten and generated files. */
 import t, { type Test } from 'tap';
 import type { LoadFormat } from '../src/load/formats.js';
 import { type Encoding, parseBytes } from '../src/io/bytes.js';
@@ -32,7 +32,7 @@ const utf8 = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 
 const SAME = ['config/db=postgres://db:5432', 'config/port=8080'];
 
-/** A file of each kind with the same two entries. */
+/** Checks that each of the files yields the same two entries. */
 async function isSame(t: Test, files: Readonly<Record<string, string>>, options?: Options): Promise<void> {
   for (const [what, text] of Object.entries(files)) t.same(await read(text, options), SAME, what);
 }
@@ -64,7 +64,7 @@ t.test('JSON: lines, lists and objects, on one line or on many', async (t) => {
   t.same(await read('{"6b":"6869"}', { encoding: 'hex' }), ['k=hi']);
 });
 
-t.test('base64 is taken as programs write it: in lines, for URLs, without padding', async (t) => {
+t.test('base64 is accepted in its common forms: line-wrapped, URL-safe and unpadded', async (t) => {
   const bytes = Buffer.from('~~~???'.repeat(20));
   const plain = bytes.toString('base64');
   const inLines = plain.replace(/.{76}/g, '$&\r\n');
@@ -135,7 +135,7 @@ t.test('the output of etcdctl and consul is read', async (t) => {
   await isSame(t, { consul: JSON.stringify(consul) }, { format: 'consul' });
 });
 
-t.test('tables are read as spreadsheets save them', async (t) => {
+t.test('CSV and TSV tables are read as spreadsheets save them', async (t) => {
   const rows = [['key', 'value'], ...Object.entries(PAIRS)];
   const table = (separator: string, quote = ''): string =>
     rows.map((row) => row.map((cell) => quote + cell + quote).join(separator)).join('\n');
@@ -248,36 +248,39 @@ async function entries(text: string, options?: Options): Promise<string[]> {
   return (await read(text, options)).filter((found) => !/^\d+: /.test(found));
 }
 
-t.test('settings are stored as they are written, and their paths become folders', async (t) => {
-  const files = {
-    json: '{"app": {"id": 1234567890123456789, "v": 1.10, "agent": "007", "on": true,\n"since": "2024-01-02T03:04:05+01:00"}}',
-    yaml: '# why\napp:\n  id: 1234567890123456789\n  v: 1.10\n  agent: 007\n  on: true\n  since: 2024-01-02T03:04:05+01:00\n',
-    toml: '[app]\nid = 1234567890123456789\nv = 1.10 # why\nagent = "007"\non = true\nsince = 2024-01-02T03:04:05+01:00',
-    ini: '; why\n[app]\nid = 1234567890123456789\nv: 1.10\n\tagent=007\non = "true"\nsince = 2024-01-02T03:04:05+01:00',
-    'etcd-text':
-      'app/id\n1234567890123456789\napp/v\n1.10\napp/agent\n007\napp/on\ntrue\napp/since\n2024-01-02T03:04:05+01:00\n',
-    'consul-text':
-      'app/id:1234567890123456789\napp/v:1.10\napp/agent:007\napp/on:true\napp/since:2024-01-02T03:04:05+01:00\n',
-  };
-  const stored = [
-    'id=1234567890123456789',
-    'v=1.10',
-    'agent=007',
-    'on=true',
-    'since=2024-01-02T03:04:05+01:00',
-  ].map((entry) => `app/${entry}`);
-  for (const [format, text] of Object.entries(files)) {
-    t.same(await entries(text, { format: format as LoadFormat }), stored, format);
-    t.same(await entries(text), stored, `${format}, found out`);
-    t.same(
-      await entries(text.replaceAll('\n', '\r\n'), { file: `a.${format}` }),
-      stored,
-      `${format} of Windows`,
-    );
-  }
-});
+t.test(
+  'configuration values are stored verbatim, and nested paths become slash-separated keys',
+  async (t) => {
+    const files = {
+      json: '{"app": {"id": 1234567890123456789, "v": 1.10, "agent": "007", "on": true,\n"since": "2024-01-02T03:04:05+01:00"}}',
+      yaml: '# why\napp:\n  id: 1234567890123456789\n  v: 1.10\n  agent: 007\n  on: true\n  since: 2024-01-02T03:04:05+01:00\n',
+      toml: '[app]\nid = 1234567890123456789\nv = 1.10 # why\nagent = "007"\non = true\nsince = 2024-01-02T03:04:05+01:00',
+      ini: '; why\n[app]\nid = 1234567890123456789\nv: 1.10\n\tagent=007\non = "true"\nsince = 2024-01-02T03:04:05+01:00',
+      'etcd-text':
+        'app/id\n1234567890123456789\napp/v\n1.10\napp/agent\n007\napp/on\ntrue\napp/since\n2024-01-02T03:04:05+01:00\n',
+      'consul-text':
+        'app/id:1234567890123456789\napp/v:1.10\napp/agent:007\napp/on:true\napp/since:2024-01-02T03:04:05+01:00\n',
+    };
+    const stored = [
+      'id=1234567890123456789',
+      'v=1.10',
+      'agent=007',
+      'on=true',
+      'since=2024-01-02T03:04:05+01:00',
+    ].map((entry) => `app/${entry}`);
+    for (const [format, text] of Object.entries(files)) {
+      t.same(await entries(text, { format: format as LoadFormat }), stored, format);
+      t.same(await entries(text), stored, `${format}, found out`);
+      t.same(
+        await entries(text.replaceAll('\n', '\r\n'), { file: `a.${format}` }),
+        stored,
+        `${format} of Windows`,
+      );
+    }
+  },
+);
 
-t.test('load says what became what', async (t) => {
+t.test('load reports how the input was mapped to keys', async (t) => {
   t.same(await read('{"a":{"b":1,"c":null},\n"l":["x",{"y":2}],"e":[],"header":{"revision":"t"}}'), [
     '1: paths are folders: a > b became the key a/b',
     'a/b=1',
@@ -326,7 +329,7 @@ t.test('load says what became what', async (t) => {
   ]);
 });
 
-t.test('what is wrong or ambiguous is refused, with a format that fits', async (t) => {
+t.test('invalid or ambiguous input is rejected, with a suggestion of a format that fits', async (t) => {
   const cases: [text: string, found: RegExp, options?: Options][] = [
     ['[a.b]\nc = 1', /^1: --format toml and --format ini read different entries/],
     ['[a]\nb = 007', /^2: not TOML: .*; --format ini would read it/, { file: 'x.toml' }],

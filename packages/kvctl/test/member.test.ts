@@ -1,4 +1,7 @@
-/** Tests kvctl member without a cluster: its words, when a change is done, its output, and whom it asks. */
+/**
+ * Tests `kvctl member` without a cluster: argument parsing, when a change is complete, its output, and which endpoints
+ * it contacts.
+ */
 import type { MemberReport, MembersReport, Tolerance } from '@kvd/protocol';
 import t, { type Test } from 'tap';
 import { readChange } from '../src/cli/define/member.js';
@@ -56,7 +59,7 @@ function report(members: readonly MemberReport[], more: Partial<MembersReport> =
 
 const three = [member(1), member(2), member(3)];
 
-t.test('changes are read from their words', async (t) => {
+t.test('membership changes are parsed from the arguments', async (t) => {
   t.same(readChange(['add', '6'], false), { type: 'add', replicaId: 6, promote: true, replaces: 0 });
   t.same(readChange(['add', '6'], true), { type: 'add', replicaId: 6, promote: false, replaces: 0 });
   t.same(readChange(['replace', '3', '6'], false), {
@@ -86,7 +89,7 @@ t.test('changes are read from their words', async (t) => {
   t.throws(() => readChange(['replace', '3', '6'], true), { code: 'KVCTL_USAGE' });
 });
 
-t.test('an add is done when the replica votes and a quorum knows it', async (t) => {
+t.test('an add is complete when the replica votes and a quorum knows the new configuration', async (t) => {
   const change = readChange(['add', '4'], false);
   const with4 = (more: Partial<MemberReport>, rest: Partial<MembersReport> = {}): MembersReport =>
     report([...three, member(4, more)], rest);
@@ -106,7 +109,7 @@ t.test('an add is done when the replica votes and a quorum knows it', async (t) 
   t.equal(progressOf(readChange(['add', '4'], true), with4({ role: 'learner' }), 1).isDone, true);
 });
 
-t.test('other changes are done when the members are as they say', async (t) => {
+t.test('other changes are complete when the membership matches the request', async (t) => {
   const isDone = (words: readonly string[], now: MembersReport, before = 1): boolean =>
     progressOf(readChange(words, false), now, before).isDone;
   t.equal(isDone(['remove', '3'], report(three)), false);
@@ -132,7 +135,7 @@ t.test('other changes are done when the members are as they say', async (t) => {
   t.equal(isDone(['move-leader'], report(three), 2), true);
 });
 
-t.test('the text says what the cluster survives', async (t) => {
+t.test("the text describes the cluster's fault tolerance", async (t) => {
   t.equal(toleranceText(tolerance), 'survives the crash of 1, the loss of 1 disk');
   t.equal(
     toleranceText({ ...tolerance, crashes: 2, lostDisks: 2, crashesNow: 1 }),
@@ -172,7 +175,7 @@ t.test('members and plans are shown as text', async (t) => {
     t.match(plan, wanted);
 });
 
-t.test('an impossible step has no figures for afterwards', async (t) => {
+t.test('an impossible step shows no resulting fault tolerance', async (t) => {
   const after = { ...tolerance, acceptQuorum: 9, prepareQuorum: -3, crashes: -4, crashesNow: -4 };
   const refusal = { refused: 'there would be 5 voters', forceable: false, warnings: [] };
   const step = { what: 'make the accept quorum 9', during: after, after, ...refusal };
@@ -186,20 +189,20 @@ t.test('an impossible step has no figures for afterwards', async (t) => {
   );
 });
 
-t.test('a replica gives up before its client does, and says why', async (t) => {
+t.test('a replica times out before its client does, and reports the reason', async (t) => {
   const given: number[] = [];
   const address = await serve(t, (request, response) => {
     const timeoutMs = Number(request.headers['kvd-timeout-ms']);
     given.push(timeoutMs);
     const body = { code: 'KVD_UNAVAILABLE', message: 'no leader took the request in time; nothing was done' };
-    // Like a replica without a leader, it waits for one as long as it may.
+    // Like a replica without a leader, it waits for one for as long as the timeout allows.
     const waitMs = given.length === 1 ? timeoutMs : 0;
     request.resume().on('end', () => {
       setTimeout(() => response.writeHead(503).end(JSON.stringify(body)), waitMs);
     });
   });
   const change = readChange(['remove', '3'], false);
-  // An unreachable replica says less than one that answered, even when it is asked last.
+  // The error of an unreachable replica is less informative than a replica's response, even if it is tried last.
   const client = new MembersClient([address, '127.0.0.1:1'], 1_200);
   await t.rejects(client.request({ change, plan: false, force: false }), {
     code: 'KVD_UNAVAILABLE',
@@ -222,7 +225,7 @@ t.test('an error names an address once', async (t) => {
   });
 });
 
-t.test('the next endpoint is asked when one fails, and a refusal is reported', async (t) => {
+t.test('the next endpoint is tried when one fails, and a rejection is reported', async (t) => {
   const asked: string[] = [];
   const none = await endpoint(t, () => [503, { code: 'KVD_UNAVAILABLE', message: 'no leader' }]);
   const good = await endpoint(t, (method, body) => {
@@ -243,7 +246,7 @@ t.test('the next endpoint is asked when one fails, and a refusal is reported', a
   await t.rejects(new MembersClient([none], 150).ask(), { code: 'KVD_UNAVAILABLE', message: 'no leader' });
 });
 
-t.test('a change without an answer is unknown, a question is not', async (t) => {
+t.test('a change that gets no response has an unknown outcome, but a plan request does not', async (t) => {
   const address = await serve(t, (request) => request.socket.destroy());
   const change = readChange(['remove', '3'], false);
   const lost = { code: 'KVD_OUTCOME_UNKNOWN' };
@@ -254,7 +257,7 @@ t.test('a change without an answer is unknown, a question is not', async (t) => 
   await t.rejects(both.request({ change, plan: false, force: false }), lost, 'whoever was asked after it');
 });
 
-/** Serves a replica with this answer. */
+/** Serves a fake replica that responds with the result of `answer`. */
 async function endpoint(
   t: Test,
   answer: (method: string, body: string) => [status: number, body: object],

@@ -1,10 +1,13 @@
-/** What kvctl does about a hand-over that the replicas did not complete. */
+/** Tests how kvctl handles a leadership transfer that the replicas did not complete. */
 import { KvdError } from '@kvd/client';
 import type { MembersReport } from '@kvd/protocol';
 import { test } from 'tap';
 import { moveLeader } from '../src/members/move-leader.js';
 
-/** Replica 1 leads. After each request the next of `leaders` does. `failure` is the answer to every request. */
+/**
+ * Replica 1 is the initial leader. After each request, the next entry of `leaders` is. `failure` is the response to
+ * every request.
+ */
 class ScriptedCluster {
   requests = 0;
 
@@ -32,14 +35,14 @@ async function move(cluster: ScriptedCluster, replicaId: number, mayRepeat = tru
   return [hasMoved, report.leader, cluster.requests];
 }
 
-test('a hand-over that ends at another replica is requested again, three times at most', async (t) => {
+test('a leadership transfer that ends at the wrong replica is retried, for at most three attempts', async (t) => {
   t.same(await move(new ScriptedCluster([3, 1, 2]), 2), [true, 2, 3]);
   t.same(await move(new ScriptedCluster([3, 1, 3, 2]), 2), [false, 3, 3]);
   t.same(await move(new ScriptedCluster([3, 2]), 2, false), [false, 3, 1], 'and not after --wait');
   t.same(await move(new ScriptedCluster([1, 3]), 0), [true, 3, 2]);
 });
 
-test('after an unknown outcome kvctl looks who leads, and does not move leadership twice', async (t) => {
+test('after an unknown outcome, kvctl checks which replica leads and does not transfer leadership twice', async (t) => {
   const unknown = new KvdError('KVD_OUTCOME_UNKNOWN', 'not answered in time');
   t.same(await move(new ScriptedCluster([3, 1], unknown), 0), [true, 3, 1]);
   await t.rejects(move(new ScriptedCluster([]), 2), { code: 'KVD_OUTCOME_UNKNOWN' }, 'nobody can say');

@@ -21,14 +21,14 @@ interface Answer {
   readonly text: string;
 }
 
-/** What an option changes: the answer to the command, or to a command after it. */
+/** How to observe an option's effect: in the output of the command itself, or of a follow-up command. */
 interface Effect {
   readonly words: readonly string[];
   readonly option: readonly string[];
   readonly then?: readonly string[];
 }
 
-/** The test file that shows the effect of an option, when that takes long. It must name the option. */
+/** The test file that covers an option whose effect is slow to test. That file must mention the option. */
 type Elsewhere = string;
 
 const GLOBALS = [
@@ -62,8 +62,8 @@ const TOKENS = 'test/processes/tokens.test.ts';
 const USERS = 'test/processes/users.test.ts';
 
 /**
- * The options of each command. There are the keys o/1 to o/3, each put twice, the lease LEASE, and the
- * revision PAST between the two puts.
+ * The command-specific options. The fixture provides the keys o/1 to o/3, each written twice, the lease LEASE, and the
+ * revision PAST between the two rounds of writes.
  */
 const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'put --lease': { words: ['put', 'x', '1'], option: ['--lease', 'LEASE'], then: ['get', 'x', '-o', 'json'] },
@@ -263,7 +263,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'recover apply --accept-loss': RECOVER,
 };
 
-/** Removes what differs in every run. */
+/** Strips the parts of the output that vary from run to run. */
 function steady({ exitCode, text }: Answer): string {
   return `${exitCode} ${text.replaceAll(/revision \d+|"revision":\d+|[\d.]+ m?s\b|"ms":[\d.]+|token \d+/g, '')}`;
 }
@@ -333,7 +333,7 @@ class Bed {
 
   constructor(readonly cluster: TestCluster) {}
 
-  /** Sets what `name` stands for in the tables. */
+  /** Sets the value of the placeholder `name` in the tables. */
   place(name: string, value: string): void {
     this.#places.set(name, value);
   }
@@ -396,7 +396,7 @@ async function offered(t: Test, command: string): Promise<string[]> {
   return lines.flatMap((line) => (line.startsWith('--') ? [line.slice(2)] : []));
 }
 
-t.test('every option has a row', async (t) => {
+t.test('every option has a row in the table', async (t) => {
   const found: string[] = [];
   for (const command of COMMAND_NAMES) {
     const names = await offered(t, command);
@@ -433,7 +433,7 @@ t.test('every option of a command has an effect, here or in the test that its ro
 });
 
 t.test(
-  'a global option has an effect, is refused, or is a setting that may stand before any command',
+  'a global option has an effect, is refused, or is a setting that may precede any command',
   async (t) => {
     const bed = await setUp(t);
     const silent = createServer((socket) => socket.on('error', () => undefined).resume());
@@ -478,7 +478,7 @@ t.test(
         }
         if (words.length === 0) continue;
         write('text');
-        // del comes before it.
+        // The `del` command ran earlier and deleted the key.
         if (command === 'search') await bed.run(['put', 'KEY', 'VALUE']);
         if (name === 'hex' || name === 'base64') {
           const plain = await bed.run(words);
@@ -489,17 +489,17 @@ t.test(
           if (!['del', 'restore-keys', 'run', 'journal append', 'queue add'].includes(command))
             t.equal(steady(encoded), steady(plain), shown);
         } else if (name.startsWith('tls-')) {
-          // test/processes/tls.test.ts uses good ones.
+          // test/processes/tls.test.ts covers valid files.
           const { exitCode, text } = await bed.run([...values[name], ...words]);
           t.equal(exitCode, 2, `${shown}: ${text}`);
           t.match(text, `--${name}: `, shown);
         } else if (name === 'endpoints' || name === 'timeout') {
           const { exitCode, text } = await bed.run([...values.endpoints, ...values.timeout, ...words]);
           t.ok(exitCode >= 3, `${shown}: ${exitCode} ${text}`);
-          // snapshot save gives a replica three times as long, and a second to begin.
+          // `snapshot save` allows a replica three times the timeout, plus one second to start.
           t.match(text, /\b(5\d|60|1180) ms|no leader can be reached|^$/, shown);
         } else if (name === 'principal' || name === 'reason') {
-          // Each works once.
+          // These commands succeed only once.
           if (['lease revoke', 'queue retry', 'queue drop', 'queue cancel'].includes(command)) continue;
           if (command === 'queue resume') await bed.run(['queue', 'pause', 'f']);
           if (command === 'queue unschedule') await bed.run(WORKING['queue schedule'] ?? []);
@@ -561,7 +561,7 @@ t.test('--consistency stale reads without a majority', async (t) => {
   bed.file('OPERATIONS', 'GET o/1\n');
   const reads = COMMAND_NAMES.filter((name) => usedBy(name).includes('consistency'));
   for (const command of reads) {
-    // bench would show the difference only in its figures, and the shell reads stdin.
+    // `bench` would show the difference only in its measurements, and `shell` reads stdin.
     if (command === 'bench' || command === 'shell') continue;
     const words = [
       '--timeout',

@@ -1,4 +1,4 @@
-/** Tests that a load does not end because its own puts hold each other up. */
+/** Tests that a bulk load does not fail because its own concurrent puts delay each other. */
 import type { KvdClient } from '@kvd/client';
 import { KvdError } from '@kvd/protocol';
 import t from 'tap';
@@ -12,7 +12,10 @@ const ENTRIES = Array.from({ length: 32 }, (_, i) => ({
   isLeased: false,
 }));
 
-/** A cluster that answers four values in time, and stores every other late one all the same. */
+/**
+ * A fake cluster that responds in time with up to four puts in flight. Of the puts that time out, every second one is
+ * still applied.
+ */
 function slowCluster(isDead: boolean) {
   const seen = { underWay: 0, asked: 0, puts: new Map<string, number>() };
   const client = {
@@ -35,20 +38,23 @@ function slowCluster(isDead: boolean) {
   return { seen, window: new PutWindow(client as unknown as KvdClient) };
 }
 
-t.test('a put that waited too long behind others is stored once, with less under way', async (t) => {
-  const { seen, window } = slowCluster(false);
-  for (const entry of ENTRIES) await window.put(entry, {});
-  await window.idle();
-  t.equal(window.failure, null);
-  t.equal(window.stored, ENTRIES.length);
-  t.ok(seen.asked > 0, 'some were late');
-  t.same(
-    [...seen.puts.values()],
-    ENTRIES.map(() => 1),
-  );
-});
+t.test(
+  'a put that times out behind other puts is stored exactly once, with fewer puts in flight',
+  async (t) => {
+    const { seen, window } = slowCluster(false);
+    for (const entry of ENTRIES) await window.put(entry, {});
+    await window.idle();
+    t.equal(window.failure, null);
+    t.equal(window.stored, ENTRIES.length);
+    t.ok(seen.asked > 0, 'some were late');
+    t.same(
+      [...seen.puts.values()],
+      ENTRIES.map(() => 1),
+    );
+  },
+);
 
-t.test('when nothing is stored any more, the load ends', async (t) => {
+t.test('the load fails when no put succeeds anymore', async (t) => {
   const { window } = slowCluster(true);
   for (const entry of ENTRIES) await window.put(entry, {});
   await window.idle();

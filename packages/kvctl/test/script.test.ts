@@ -1,4 +1,4 @@
-/** Tests scripts and their parts: words, operations, bytes, and lines of input. */
+/** Tests script parsing and execution: word splitting, operations, byte encodings and input lines. */
 import type { KvdClient } from '@kvd/client';
 import { bytesField } from '@kvd/protocol';
 import t from 'tap';
@@ -40,7 +40,7 @@ t.test('quoted words are marked', async (t) => {
   t.same(parseLine('CAS a "NONE" NONE'), { op: 'CAS', key: 'a', old: 'NONE', value: 'NONE' });
 });
 
-t.test('an open quote is an error that names its column', async (t) => {
+t.test('an unclosed quote is an error that reports its column', async (t) => {
   t.throws(() => splitWords(`PUT a "b`), {
     name: 'WordsError',
     message: 'the quote " in column 7 is not closed',
@@ -53,7 +53,7 @@ t.test('an open quote is an error that names its column', async (t) => {
   t.throws(() => splitWords('PUT a "b\\"'), { name: 'WordsError' }, 'an escaped quote closes nothing');
 });
 
-t.test('operations may be in any case, and check the number of their words', async (t) => {
+t.test('operation names are case-insensitive, and operands are validated', async (t) => {
   t.same(parseOperation(['put', 'a', '1']), { op: 'PUT', key: 'a', value: '1' });
   t.same(parseOperation(['PUT', '', '1']), { op: 'PUT', key: '', value: '1' }, 'the cluster refuses that');
   t.same(parseOperation(['Get', 'a']), { op: 'GET', key: 'a' });
@@ -106,18 +106,21 @@ t.test('the JSON of a TXN takes the rest of its line and keeps its quotes', asyn
   t.throws(() => parseLine('TXN {"then":['), { name: 'OperationError', message: /^TXN: .* is no JSON/ });
 });
 
-t.test('a program to run is one word for the parser, and other words after -- stay separate', async (t) => {
-  t.same(shield(['put', '--', '-k', '-']), ['put', '\0-k', '\0-']);
-  t.same(shield(['put', 'lock', '--', '-v']), ['put', 'lock', '\0-v']);
-  t.same(shield(['put', '--', '-hello', 'v']), ['put', '\0-hello', '\0v']);
-  t.same(shield(['lock', 'm', '--', 'sh', '-c', 'exit 3']), ['lock', 'm', '\0\0sh\0-c\0exit 3']);
-  const watch = ['-e', 'h:1', '-o', 'json', 'watch'];
-  t.same(shield([...watch, '--', 'cat']), [...watch, '\0\0cat']);
-  t.same(shield(['--reason=lock', 'put', 'a', '--', '-v']), ['--reason=lock', 'put', 'a', '\0-v']);
-  t.same(shield(['lock', 'm', '--']), ['lock', 'm']);
-  const token = ['--token-file', 'F', 'lock', 'm'];
-  t.same(shield([...token, '--', 'cat']), [...token, '\0\0cat']);
-});
+t.test(
+  'a program to run is passed to the parser as one word, and other words after -- stay separate',
+  async (t) => {
+    t.same(shield(['put', '--', '-k', '-']), ['put', '\0-k', '\0-']);
+    t.same(shield(['put', 'lock', '--', '-v']), ['put', 'lock', '\0-v']);
+    t.same(shield(['put', '--', '-hello', 'v']), ['put', '\0-hello', '\0v']);
+    t.same(shield(['lock', 'm', '--', 'sh', '-c', 'exit 3']), ['lock', 'm', '\0\0sh\0-c\0exit 3']);
+    const watch = ['-e', 'h:1', '-o', 'json', 'watch'];
+    t.same(shield([...watch, '--', 'cat']), [...watch, '\0\0cat']);
+    t.same(shield(['--reason=lock', 'put', 'a', '--', '-v']), ['--reason=lock', 'put', 'a', '\0-v']);
+    t.same(shield(['lock', 'm', '--']), ['lock', 'm']);
+    const token = ['--token-file', 'F', 'lock', 'm'];
+    t.same(shield([...token, '--', 'cat']), [...token, '\0\0cat']);
+  },
+);
 
 t.test('a word that cannot be an option is an operand', async (t) => {
   const pem = '-----BEGIN CERTIFICATE-----\nMIIB=\n-----END CERTIFICATE-----\n';
@@ -139,7 +142,7 @@ t.test('help after a command is an ordinary word', async (t) => {
   t.same(shield(['lease', 'help']), ['lease', 'help']);
 });
 
-t.test('words after -- belong to kvd only for cluster up', async (t) => {
+t.test('words after -- are passed to kvd only by cluster up', async (t) => {
   const up = ['-o', 'json', 'cluster', '--dir', 'data', 'up', '--port', '1'];
   t.same(splitFlags([...up, '--', '--alpha', '9']), [up, ['--alpha', '9']]);
   const elect = ['elect', 'cluster', 'up', '--', 'true'];
@@ -158,7 +161,7 @@ t.test('a script is parsed into operations with line numbers', async (t) => {
   });
 });
 
-t.test('arguments are strictly text, hex or base64', async (t) => {
+t.test('arguments are parsed strictly as text, hex or base64', async (t) => {
   t.same(parseBytes('ä', 'text'), Buffer.from([0xc3, 0xa4]));
   t.same(parseBytes('00fF', 'hex'), Buffer.from([0, 255]));
   t.same(parseBytes('AP8=', 'base64'), Buffer.from([0, 255]));
@@ -179,7 +182,7 @@ t.test('bytes that are not UTF-8 are shown as base64', async (t) => {
   );
 });
 
-t.test('lines are split wherever the chunks of a stream end', async (t) => {
+t.test('lines are split correctly regardless of chunk boundaries', async (t) => {
   const input = Buffer.from('first\nsecond\r\n\nläst');
   for (let size = 1; size <= input.length; size++) {
     const lines: string[] = [];
@@ -196,7 +199,7 @@ t.test('a line that is too long is refused and not kept in memory', async (t) =>
   await t.rejects(read(), { exitCode: 4, message: /^line 1: longer than the 100 bytes/ });
 });
 
-t.test('EXPECT says what it found; NONE means no value', async (t) => {
+t.test('EXPECT reports the value it found; NONE means no value', async (t) => {
   let value: string | undefined;
   const client = { get: async () => (value === undefined ? undefined : { value: Buffer.from(value) }) };
   const executor = new Executor(client as unknown as KvdClient, { timeoutMs: 1_000, note: {} });
@@ -233,7 +236,7 @@ async function* chunks(bytes: Buffer, size: number): AsyncGenerator<Buffer> {
   for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size);
 }
 
-t.test('JSON in a script keeps its quotes and blanks, or is refused', async (t) => {
+t.test('JSON in a script keeps its quotes and whitespace, and invalid JSON is rejected', async (t) => {
   const value = (line: string): unknown => {
     const operation = parseLine(line);
     return operation?.op === 'PUT' ? operation.value : operation;
@@ -259,7 +262,7 @@ t.test('JSON in a script keeps its quotes and blanks, or is refused', async (t) 
     });
 });
 
-t.test('a value may have several lines, written with \\n or as they are', async (t) => {
+t.test('a value may span several lines, written with \\n or with literal newlines', async (t) => {
   const values = (text: string) =>
     parseScript(text).map(({ line, operation }) => [
       line,

@@ -1,6 +1,6 @@
 /**
- * Tests kvctl snapshot with replicas that fail: what stays on disk, which replica is asked next, and the exit
- * code. test/processes/backup.test.ts uses real replicas.
+ * Tests `kvctl snapshot` against fake replicas that fail: what remains on disk, failover to the next replica, and the
+ * exit code. test/processes/backup.test.ts uses real replicas.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -17,7 +17,7 @@ import { serve } from './serve.js';
 const backup = readFileSync(new URL('../../store/test/fixtures/format-1.backup', import.meta.url));
 const kvctlBin = fileURLToPath(new URL('../../../bin/kvctl', import.meta.url));
 
-/** Serves a replica with given answers, and returns its address. */
+/** Starts a fake replica that sends the given responses, and returns its address. */
 async function replica(t: Test, answer: (response: ServerResponse, url: string) => void): Promise<string> {
   return serve(t, (request, response) => {
     response.setHeader('Content-Type', 'application/octet-stream');
@@ -46,7 +46,7 @@ async function kvctl(
   }
 }
 
-test('a backup file appears whole or not at all, readable by its owner alone', async (t) => {
+test('a backup file is created atomically and is readable only by its owner', async (t) => {
   const directory = t.testdir({});
   const file = path.join(directory, 'mine.backup');
   const good = await replica(t, whole);
@@ -65,7 +65,7 @@ test('a backup file appears whole or not at all, readable by its owner alone', a
   t.equal(statSync(file).mode & 0o777, 0o600);
 });
 
-test('an existing file is replaced only with --overwrite, and only by a whole backup', async (t) => {
+test('an existing file is replaced only with --overwrite, and only by a complete backup', async (t) => {
   const directory = t.testdir({ 'mine.backup': 'yesterday' });
   const file = path.join(directory, 'mine.backup');
   let asked = 0;
@@ -86,7 +86,7 @@ test('an existing file is replaced only with --overwrite, and only by a whole ba
   });
 });
 
-test('when a replica fails, the next one is asked from the beginning', async (t) => {
+test('when a replica fails, the download restarts from the next replica', async (t) => {
   const file = path.join(t.testdir({}), 'a.backup');
   const urls: string[] = [];
   const good = await replica(t, (response, url) => {
@@ -115,7 +115,7 @@ test('when a replica fails, the next one is asked from the beginning', async (t)
   t.match(await kvctl([old], 'save', `${file}2`), { message: /not kvd: it answered HTTP 404/ });
 });
 
-test('an interrupted save leaves nothing', async (t) => {
+test('an interrupted save leaves no file behind', async (t) => {
   const directory = t.testdir({});
   const slow = await replica(t, (response) => void response.write(backup.subarray(0, 300)));
   const words = ['-e', slow, 'snapshot', 'save', path.join(directory, 'a.backup')];
@@ -128,7 +128,7 @@ test('an interrupted save leaves nothing', async (t) => {
   t.same(readdirSync(directory), []);
 });
 
-test('status: exit 0 for a whole backup, 1 for a damaged one, 2 for a missing file', async (t) => {
+test('status: exit 0 for an intact backup, 1 for a damaged one, 2 for a missing file', async (t) => {
   const directory = t.testdir({});
   const file = path.join(directory, 'x');
   writeFileSync(file, backup);
@@ -140,7 +140,7 @@ test('status: exit 0 for a whole backup, 1 for a damaged one, 2 for a missing fi
   t.equal((await kvctl([], 'status', path.join(directory, 'y'))).exitCode, 2);
 });
 
-test('restore: an impossible cluster is refused, and the directory stays unchanged', async (t) => {
+test('restore: an invalid cluster configuration is rejected, and the directory stays unchanged', async (t) => {
   const directory = t.testdir({ 'a.backup': '', used: { mine: '1' } });
   const file = path.join(directory, 'a.backup');
   writeFileSync(file, backup);
@@ -175,7 +175,7 @@ test('restore: an impossible cluster is refused, and the directory stays unchang
   t.match(await restore('--peers', '1=h:1'), { exitCode: 4 });
 });
 
-test('--peers is read as kvd reads it', async (t) => {
+test('--peers is parsed the same way as in kvd', async (t) => {
   t.same(parseMembers('3=[::1]:5/witness, 1=db-1.example:15000'), [
     { replicaId: 1, address: 'db-1.example:15000', role: 'voter' },
     { replicaId: 3, address: '[::1]:5', role: 'witness' },

@@ -1,4 +1,4 @@
-/** Bodies that are not complete share a fixed amount of memory, and one token cannot take it all. */
+/** Tests that incomplete request bodies share a fixed memory budget, which a single token cannot exhaust. */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { type AddressInfo, connect } from 'node:net';
@@ -10,7 +10,7 @@ import { call } from './http-call.js';
 
 const KIB = 1024;
 
-test('large bodies that do not end leave room for small ones, and for those of other tokens', async (t) => {
+test('stalled large uploads do not block small bodies or the bodies of other tokens', async (t) => {
   const largeBodies = new ConcurrencyGate(1_000 * KIB, 100, 'too many bodies');
   let arrived = 0;
   const server = createServer((request, response) => {

@@ -15,7 +15,7 @@ function start(
   return { chaos: new Chaos(settings, { replica, random, clock, log: () => undefined }), replica, clock };
 }
 
-test('a role fails at an interval, comes back after its time, and does not fail while it is down', (t) => {
+test('a role is killed at each interval, is restored after downMs, and is not killed while it is down', (t) => {
   const { chaos, replica, clock } = start(ALWAYS);
   clock.pass(999);
   t.strictSame(replica.calls, []);
@@ -32,7 +32,7 @@ test('a role fails at an interval, comes back after its time, and does not fail 
   t.end();
 });
 
-test('of several roles only those that are up fail', (t) => {
+test('with several roles, only running roles are killed', (t) => {
   const { replica, clock } = start({
     ...ALWAYS,
     downMs: 100_000,
@@ -43,7 +43,7 @@ test('of several roles only those that are up fail', (t) => {
   t.end();
 });
 
-test('with a fail rate of 0.25 about every fourth interval has a failure, and a seed repeats them', (t) => {
+test('with a fail rate of 0.25, about one interval in four has a failure, reproducibly for a given seed', (t) => {
   const run = (): number => {
     const { chaos, clock } = start({ ...ALWAYS, failRate: 0.25, downMs: 1 }, seededRandom(7));
     clock.pass(4_000_000);
@@ -55,7 +55,7 @@ test('with a fail rate of 0.25 about every fourth interval has a failure, and a 
   t.end();
 });
 
-test('chaos is off until it is set; when it is turned off, roles that are down still come back', (t) => {
+test('chaos is off until configured; after it is turned off, killed roles are still restored', (t) => {
   const { chaos, replica, clock } = start({ ...ALWAYS, failRate: 0 });
   clock.pass(60_000);
   t.equal(clock.waiting, 0);
@@ -68,7 +68,7 @@ test('chaos is off until it is set; when it is turned off, roles that are down s
   t.end();
 });
 
-test('a daemon that stops ends chaos, and no role fails or comes back', (t) => {
+test('after chaos is stopped at shutdown, no role is killed or restored', (t) => {
   const { chaos, replica, clock } = start(ALWAYS);
   clock.pass(1_000);
   chaos.stop();

@@ -1,4 +1,7 @@
-/** Connections of those who never say who they are, or who have many, make room for others. */
+/**
+ * Tests connection limits: unauthenticated connections, and those of a token that holds many, are evicted to make room
+ * for others.
+ */
 import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { OWN_TOKEN } from '@kvd/protocol';
@@ -12,7 +15,7 @@ async function listen(server: Server): Promise<number> {
   return typeof address === 'object' && address !== null ? address.port : 0;
 }
 
-/** A port that may have `max` connections. `open` makes one, and returns both ends. */
+/** Starts a listener limited to `max` connections. `open` creates a connection and returns its client socket. */
 async function portWith(t: Test, max: number, strangersMax?: number) {
   const ended = { count: 0 };
   const connections = new Connections(max, () => (ended.count += 1), strangersMax);
@@ -37,7 +40,7 @@ async function portWith(t: Test, max: number, strangersMax?: number) {
   return { connections, ended, open };
 }
 
-test('the oldest connection of a stranger ends when there are too many', async (t) => {
+test('the oldest unauthenticated connection is closed when there are too many', async (t) => {
   const { connections, ended, open } = await portWith(t, 6);
   const known = await open('ann');
   t.equal(connections.strangers, 0);
@@ -51,7 +54,7 @@ test('the oldest connection of a stranger ends when there are too many', async (
   t.ok([known, ...others].every(({ destroyed }) => !destroyed));
 });
 
-test('strangers who wait for long are few', async (t) => {
+test('connections that stay unauthenticated for long have a lower limit', async (t) => {
   const { connections, ended, open } = await portWith(t, 40, 2);
   const sockets = [await open(), await open(), await open(), await open()];
   t.equal(ended.count, 0, 'they may be about to say who they are');
@@ -61,7 +64,7 @@ test('strangers who wait for long are few', async (t) => {
   t.equal(connections.strangers, 2);
 });
 
-test('a token may fill a port, and still others and replicas find a place', async (t) => {
+test('other tokens and replicas can still connect when one token has reached the connection limit', async (t) => {
   const { connections, ended, open } = await portWith(t, 40);
   const many: Socket[] = [];
   for (let i = 0; i < 40; i += 1) many.push(await open('many'));
@@ -77,7 +80,7 @@ test('a token may fill a port, and still others and replicas find a place', asyn
   );
 });
 
-test('the connections of a token end some seconds after it', async (t) => {
+test('the connections of a token are closed a few seconds after it is revoked', async (t) => {
   const { connections, open } = await portWith(t, 40);
   const [ann, isNew, nobody] = [await open('ann'), await open('new'), await open('')];
   connections.endRevoked((token) => token === 'ann', 0);

@@ -32,7 +32,7 @@ test('three daemons run in one process, each with its own metrics, and leave not
   t.equal(await daemons[0]?.stop(), 0, 'stopped again: the same end');
 });
 
-test('a write whose client has hung up does not wait for a leader, others do', async (t) => {
+test('a write waiting for a leader is dropped when its client disconnects, while other writes keep waiting', async (t) => {
   const found = await freePorts(3);
   const peers = found.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join(',');
   const daemon = await startDaemon(await optionsOf(1, peers, join(t.testdir({}), 'data')), ports);
@@ -55,7 +55,7 @@ test('a write whose client has hung up does not wait for a leader, others do', a
   t.equal(daemon.status().pendingRequests, 1);
 });
 
-test('a data directory that all users can read is warned of', async (t) => {
+test('a world-readable data directory causes a warning', async (t) => {
   const [port] = await freePorts(1);
   const data = join(t.testdir({}), 'data');
   const warningsWith = async (mode?: number): Promise<unknown[]> => {
@@ -71,7 +71,7 @@ test('a data directory that all users can read is warned of', async (t) => {
   t.strictSame(await warningsWith(0o750), [], 'shared with a group');
 });
 
-test('a daemon whose port is taken releases its directory', async (t) => {
+test('a daemon whose port is in use releases its data directory', async (t) => {
   const data = join(t.testdir({}), 'data');
   const blocker = createServer().listen(0, '127.0.0.1');
   await once(blocker, 'listening');
@@ -88,7 +88,7 @@ test('a daemon whose port is taken releases its directory', async (t) => {
   t.equal(await daemon.stop(), 0);
 });
 
-test('an address that the machine does not have yet is waited for', async (t) => {
+test('binding is retried while the address is not yet assigned to the machine', async (t) => {
   const events: string[] = [];
   const trace = { event: (_level: string, event: string) => events.push(event) } as unknown as Trace;
   const where = { host: '192.0.2.1', port: 1 };
@@ -105,7 +105,7 @@ test('an address that the machine does not have yet is waited for', async (t) =>
   });
 });
 
-test('the directory of a program without a port needs an address for others', async (t) => {
+test('the data directory of an embedded replica without a port needs --listen to run as a daemon', async (t) => {
   const data = join(t.testdir({}), 'data');
   const daemon = await startDaemon(await readGivenOptions({ data }), { ...ports, isEmbedded: true });
   t.match(daemon.status(), { address: 'none.invalid:1' });

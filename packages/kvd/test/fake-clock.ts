@@ -1,6 +1,6 @@
 import type { Clock } from '../src/clock.js';
 
-/** A clock whose time passes when the test says so. */
+/** A clock that the test advances manually. */
 export class FakeClock implements Clock {
   #now = 0;
   #timers: { readonly at: number; readonly callback: () => void }[] = [];

@@ -1,6 +1,6 @@
 /**
- * A replica for tests of the code around it: a map of keys, and failures on demand. It has no log, no peers,
- * no past and no transactions. http-data.test.ts uses a real one for these.
+ * A fake replica for testing the code around it: a map of keys, with injectable failures. It has no log, peers, history
+ * or transactions; http-data.test.ts uses a real replica for those.
  */
 import {
   type CommandResult,
@@ -28,7 +28,7 @@ export class FakeReplica implements ReplicaApi {
   readonly calls: string[] = [];
   readonly down = new Set<PaxosRole>();
   readonly forgotten: ReplySink[] = [];
-  /** The answer to every request, which is then not done. `silence` means no answer. */
+  /** If set, the response to every request; the request is then not executed. `silence` means no response. */
   forced: Response | 'silence' | null = null;
   /** The number of entries in a page of a scan. */
   pageEntries = 2;
@@ -42,7 +42,7 @@ export class FakeReplica implements ReplicaApi {
   reason = '';
   revision = 0;
   chosenThrough = 0;
-  /** The results of recoverLog(), one after the other. After that it succeeds. */
+  /** The errors that successive calls of recoverLog() report. Once they are used up, it succeeds. */
   readonly recoveryErrors: Error[] = [];
 
   start(): void {}

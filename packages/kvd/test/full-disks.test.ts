@@ -1,11 +1,13 @@
-/** Replicas hear whose disk is full, and forget it once that replica has room again. */
+/**
+ * Tests that replicas learn which members have a full disk, and clear that status once the member has free space again.
+ */
 import type { ReplicaApi } from '@kvd/replica';
 import { test } from 'tap';
 import { until } from '../../../test/support/kvd-process.js';
 import { FullDisks } from '../src/etcd/full-disks.js';
 import { FakeReplica } from './fake-replica.js';
 
-test('a full disk is known to all members until it has room', async (t) => {
+test('a full disk is reported to all members until it has free space', async (t) => {
   const full = new Set<number>();
   const disks = new Map<number, FullDisks>();
   for (const id of [1, 2, 3]) {

@@ -1,4 +1,4 @@
-/** A process that handled large values, and has nothing to do, does not keep their memory. */
+/** Tests that an idle process releases the memory of the large values it has handled. */
 import { test } from 'tap';
 import { systemClock } from '../src/clock.js';
 import { collectGarbage } from '../src/garbage.js';
@@ -6,10 +6,10 @@ import { FakeClock } from './fake-clock.js';
 
 const MIB = 1024 * 1024;
 
-test('bytes that nobody uses any more are given back by an idle process', async (t) => {
+test('an idle process frees unreferenced buffers', async (t) => {
   const before = process.memoryUsage().arrayBuffers;
   const used = Buffer.alloc(MIB, 1);
-  // As V8 has it after some collections: only a full one finds them.
+  // Mimics buffers that have survived several V8 collections: only a full GC frees them.
   let large: Buffer[] | null = Array.from({ length: 300 }, () => Buffer.alloc(MIB, 1));
   t.ok(process.memoryUsage().arrayBuffers - before > 300 * MIB);
   t.equal(large.length, 300);
@@ -21,7 +21,7 @@ test('bytes that nobody uses any more are given back by an idle process', async 
   t.equal(used.length, MIB);
 });
 
-test('the heap that a flood has left behind is given back when it is calm', async (t) => {
+test('heap garbage from a burst of requests is collected once the process is idle', async (t) => {
   const clock = new FakeClock();
   const collecting = collectGarbage(clock);
   t.teardown(() => collecting.cancel());

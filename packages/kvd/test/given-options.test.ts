@@ -3,7 +3,7 @@ import { test } from 'tap';
 import { flagsToCamelCase, readGivenOptions } from '../src/embed/given-options.js';
 import { OPTION_NAMES, OPTION_TABLE, type OptionSpec } from '../src/options/option-table.js';
 
-/** For options whose text is more than a number or a path. */
+/** Sample values for options that take more than a number or a path. */
 const TEXTS: Readonly<Record<string, unknown>> = {
   peers: { 1: '10.0.0.1:15000', 2: '10.0.0.2:15000/witness' },
   join: ['10.0.0.1:15000', '10.0.0.2:15000'],
@@ -20,14 +20,14 @@ const ADDRESSES = ['listen', 'advertise', 'etcd', 'etcd-advertise'];
 const camelCase = (name: string): string =>
   name.replace(/-(.)/g, (_, letter: string) => letter.toUpperCase());
 
-test('a program can give every option of kvd, in camelCase', async (t) => {
+test('an embedding application can set every kvd option, in camelCase', async (t) => {
   const data = join(t.testdir({}), 'new');
   for (const name of OPTION_NAMES) {
     const { kind, fallback }: OptionSpec = OPTION_TABLE[name];
     const some = { number: fallback ?? 1, switch: false, text: 'a/path', list: ['a.example.com'] }[kind];
     const value = TEXTS[name] ?? (ADDRESSES.includes(name) ? '127.0.0.1:15000' : some);
     const reading = readGivenOptions({ data, id: 1, [camelCase(name)]: value });
-    // Some are refused without another one, and then named as the program does.
+    // Some options are rejected without a companion option. The error must then use the camelCase names.
     const refusal = await reading.then(
       () => '',
       (error: Error) => flagsToCamelCase(error.message),
@@ -37,7 +37,7 @@ test('a program can give every option of kvd, in camelCase', async (t) => {
   }
 });
 
-test('a program need not say what follows', async (t) => {
+test('an embedding application can omit options that can be derived', async (t) => {
   const folder = t.testdir({ used: { 'identity.json': '{"replicaId":7}' } });
   const read = (options: object) => readGivenOptions({ data: join(folder, 'new'), ...options });
   t.match(await read({}), { id: 1, address: 'none.invalid:1', peers: [{ id: 1 }], join: null });
@@ -48,7 +48,7 @@ test('a program need not say what follows', async (t) => {
   t.match(await read({ data: join(folder, 'used'), listen: address }), { id: 7, address, peers: null });
 });
 
-test('a wrong option is refused, and the message names it as the program does', async (t) => {
+test('an invalid option is rejected, and the message uses its camelCase name', async (t) => {
   const data = join(t.testdir({}), 'new');
   const wrong: [object, RegExp][] = [
     [{}, /^data is missing/],

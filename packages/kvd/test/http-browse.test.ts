@@ -1,14 +1,11 @@
-/**
- * Tests what people look through data with, over HTTP on a real replica: folders, searching,
- * and putting things back.
- */
+/** Tests the HTTP endpoints for browsing data on a real replica: folder listings, search and restore. */
 /* oxlint-disable unicorn/no-thenable -- the `then` of a transaction in JSON is a list, which nobody awaits */
 import { type Test, test } from 'tap';
 import { tokenIdOf } from '@kvd/protocol';
 import type { Reply } from './http-call.js';
 import { linesOf, refuses, type Send, serve } from './one-replica.js';
 
-/** Puts the keys, each byte of them as in latin1. */
+/** Puts the keys, encoded as latin1 (one byte per character). */
 async function put(send: Send, ...keys: readonly string[]): Promise<void> {
   for (const key of keys) await send('PUT', `/v1/kv?key=${percent(key)}`, `of ${key}`);
 }
@@ -16,7 +13,7 @@ async function put(send: Send, ...keys: readonly string[]): Promise<void> {
 const percent = (bytes: string): string =>
   [...Buffer.from(bytes, 'latin1')].map((byte) => `%${byte.toString(16).padStart(2, '0')}`).join('');
 
-/** What is shown, in short: keys and folders as text, and where to go on. */
+/** Returns a folder listing in short form: keys and folders as strings, and the continuation key. */
 async function shown(send: Send, query: string): Promise<unknown[]> {
   const reply = await send('GET', `/v1/folders${query}`);
   const text = (fields: Record<string, unknown>, name: string): string | undefined =>
@@ -39,7 +36,7 @@ async function loadMany(t: Test, send: Send, prefix: string, count: number): Pro
   }
 }
 
-test('a folder shows its keys, and the folders in it', async (t) => {
+test('a folder listing contains its keys and subfolders', async (t) => {
   const send = await serve(t);
   await put(send, 'a', 'a/', 'a/1', 'a/b/1', 'a/b/2', 'a/b/c/1', 'a/c', 'a0', 'b/1', '/', '//x');
   t.same(await shown(send, ''), ['/', 'a', 'a/', 'a0', 'b/']);
@@ -67,7 +64,7 @@ test('a folder shows its keys, and the folders in it', async (t) => {
   });
 });
 
-test('a folder is shown page by page, with any bytes in its names', async (t) => {
+test('a folder listing is paginated, and names may contain any bytes', async (t) => {
   const send = await serve(t);
   const keys = ['\0/1', '\n/1', '\u00ff/1', '\u00ff\u00ff', '\u00ff\u00ff/\u00ff', '<b>&"/1', 'ä\u0080/x'];
   await put(send, ...keys);
@@ -94,7 +91,7 @@ test('a folder is shown page by page, with any bytes in its names', async (t) =>
   }
 });
 
-test('a folder is shown as it was, also when everything in it was changed since', async (t) => {
+test('a folder can be listed at a past revision, even if everything in it has changed since', async (t) => {
   const send = await serve(t);
   await loadMany(t, send, 'big/', 3_000);
   await loadMany(t, send, 'mid/x/', 40);
@@ -117,7 +114,7 @@ const present = async (send: Send, prefix: string): Promise<string[]> =>
 const revisionOf = async (send: Send): Promise<number> =>
   Number((await send('GET', '/v1/kv?limit=1')).headers['kvd-revision']);
 
-test('a deleted folder is put back as one transaction that says why', async (t) => {
+test('a deleted folder is restored in one transaction that records a reason', async (t) => {
   const send = await serve(t);
   await put(send, 'a/1', 'a/2', 'a/\u00ff\0', 'b');
   const revision = await revisionOf(send);
@@ -139,7 +136,7 @@ test('a deleted folder is put back as one transaction that says why', async (t) 
   t.same(again.json(), { revision: revision + 2, put: 0, deleted: 0, same: 3 }, 'nothing is left to do');
 });
 
-test('keys become what they were, unless somebody changed them since the plan', async (t) => {
+test('a restore reverts keys to their past values, unless they were changed after the plan', async (t) => {
   const send = await serve(t);
   await put(send, 'a', 'b', 'c');
   await send('PUT', '/v1/kv/b', 'new');
@@ -185,7 +182,7 @@ test('keys become what they were, unless somebody changed them since the plan', 
   await refuses(t, send, { ...bad, body: { prefix: 'a', revision: 1 }, status: 410, code: 'KVD_COMPACTED' });
 });
 
-test('a key that was as wanted then, and is not now, counts as changed', async (t) => {
+test('a key that already matched the target at plan time but was modified later is a conflict', async (t) => {
   const send = await serve(t);
   await put(send, 'a/1', 'a/2', 'b', '\xff');
   const changed = { path: '/v1/restore', status: 409, code: 'KVD_CONDITION_FALSE' };
@@ -205,7 +202,7 @@ test('a key that was as wanted then, and is not now, counts as changed', async (
   t.match((await send('POST', '/v1/restore', { prefix: 'a/', revision: 4 })).json(), { put: 2, deleted: 5 });
 });
 
-test('what was under a lease comes back under it, or without one when it is gone', async (t) => {
+test('a restored key is reattached to its lease, or has no lease if that lease no longer exists', async (t) => {
   const send = await serve(t);
   const grant = async (): Promise<string> =>
     String(((await send('POST', '/v1/leases', { ttlMs: 600_000 })).json() as { lease: string }).lease);
@@ -229,7 +226,7 @@ test('what was under a lease comes back under it, or without one when it is gone
   t.match((await send('POST', '/v1/restore', body)).json(), { put: 0, same: 2 });
 });
 
-test('what is too large for one transaction is refused with its size, or done in parts', async (t) => {
+test('a restore too large for one transaction is rejected with its size, or is applied in parts', async (t) => {
   const send = await serve(t);
   await loadMany(t, send, 'many/', 1_100);
   const large = Buffer.alloc(1024 * 1024, 'x');
@@ -250,7 +247,7 @@ test('what is too large for one transaction is refused with its size, or done in
   t.same((await send('GET', '/v1/kv?count_only')).json(), { count: 1_102 });
 });
 
-test('text is found in keys and values, with what is around it', async (t) => {
+test('a search finds text in keys and values, and returns excerpts', async (t) => {
   const send = await serve(t);
   const long = `${'é'.repeat(300)}needle${'é'.repeat(300)}`;
   for (const [key, value] of Object.entries({
@@ -303,7 +300,7 @@ test('text is found in keys and values, with what is around it', async (t) => {
   await refuses(t, send, { ...tooLong, path: `/v1/search?text=${'a'.repeat(1_025)}` });
 });
 
-test('a search ends after a bounded amount of work, and says where to go on', async (t) => {
+test('a search stops after a bounded amount of work and returns a continuation key', async (t) => {
   const send = await serve(t);
   await loadMany(t, send, 'many/', 58_000);
   await put(send, 'z');
@@ -314,7 +311,7 @@ test('a search ends after a bounded amount of work, and says where to go on', as
   ]);
 });
 
-test('a token finds and restores only what it may read and write', async (t) => {
+test('a token can search and restore only the keys it may read and write', async (t) => {
   const send = await serve(t);
   await put(send, 'a/x/1', 'a/y/1', 'b/1');
   const [admin, app] = ['a', 'b'].map((letter) => `kvd_${letter.repeat(43)}`) as [string, string];

@@ -8,7 +8,7 @@ export interface Reply {
   json(): unknown;
 }
 
-/** fetch() would normalise paths and headers. This does not. */
+/** Sends a request without normalizing its path and headers, as fetch() would. */
 export function call(
   port: number,
   method: string,
@@ -32,7 +32,7 @@ export function call(
       });
     });
     sent.on('error', reject);
-    // Node would send a string together with the headers, and encode them as UTF-8, too.
+    // Node would send a string body together with the headers, and then encode the headers as UTF-8 too.
     sent.end(typeof body === 'string' ? Buffer.from(body) : body);
   });
 }

@@ -1,12 +1,12 @@
 /**
- * Tests the data model over HTTP on a real replica: the past, conditions, transactions, leases, history and
- * outcomes.
+ * Tests the data model over HTTP on a real replica: reads at past revisions, conditional writes, transactions, leases,
+ * history and outcomes.
  */
 /* oxlint-disable unicorn/no-thenable -- the `then` of a transaction in JSON is a list, which nobody awaits */
 import { test } from 'tap';
 import { linesOf, refuses, serve } from './one-replica.js';
 
-test('the past can be read until it is compacted', async (t) => {
+test('past revisions can be read until they are compacted', async (t) => {
   const send = await serve(t);
   await send('PUT', '/v1/kv/a', '1');
   await send('PUT', '/v1/kv/b', '1');
@@ -49,7 +49,7 @@ test('the past can be read until it is compacted', async (t) => {
   t.same((await send('POST', '/v1/compact', { keepRevisions: 10, keepMs: 1_000 })).json(), { status: 'ok' });
 });
 
-test('a scan of many pages shows one revision, in either direction, despite writes', async (t) => {
+test('a multi-page scan reads one revision, in either direction, despite concurrent writes', async (t) => {
   const send = await serve(t);
   const value = 'x'.repeat(300_000);
   for (let i = 0; i < 10; i += 1) await send('PUT', `/v1/kv/${i}`, value);
@@ -69,7 +69,7 @@ test('a scan of many pages shows one revision, in either direction, despite writ
   }
 });
 
-test('in a query + is a blank, as clients write it, and %2B is a plus', async (t) => {
+test('in a query string + is a space, as clients encode it, and %2B is a plus sign', async (t) => {
   const send = await serve(t);
   for (const key of ['a%20b', 'a+b']) await send('PUT', `/v1/kv/${key}`, '1');
   for (const [key, query] of ['a b', 'a+b'].map((each) => [each, new URLSearchParams({ prefix: each })])) {
@@ -118,7 +118,7 @@ test('a put can require that the key is absent, or that its revision is unchange
   await refuses(t, send, { ...bare, method: 'DELETE', path: '/v1/kv/a?if_absent', message: /unknown query/ });
 });
 
-test('a transaction runs one of its two branches as a whole, as one revision', async (t) => {
+test('a transaction runs one of its two branches atomically, as one revision', async (t) => {
   const send = await serve(t);
   const transfer = {
     if: [{ key: 'lock', exists: false }],
@@ -175,7 +175,7 @@ test('a transaction runs one of its two branches as a whole, as one revision', a
   await refuses(t, send, { method: 'GET', path, status: 405, code: 'KVD_METHOD_NOT_ALLOWED' });
 });
 
-test('a lease is granted, renewed, shown, listed and revoked, and its keys end with it', async (t) => {
+test('a lease can be granted, renewed, shown, listed and revoked, and revoking it deletes its keys', async (t) => {
   const send = await serve(t);
   const grant = (await send('POST', '/v1/leases', { ttlMs: 60_000 })).json() as {
     lease: string;
@@ -248,7 +248,7 @@ test('a client may choose the id of its lease, and compare all keys of a prefix'
   );
 });
 
-test('a lease that nobody renews ends by itself', async (t) => {
+test('a lease that is not renewed expires', async (t) => {
   const send = await serve(t);
   const { lease } = (await send('POST', '/v1/leases', { ttlMs: 100 })).json() as { lease: string };
   await send('PUT', `/v1/kv/a?lease=${lease}`, '1');
@@ -260,7 +260,7 @@ test('a lease that nobody renews ends by itself', async (t) => {
   ]);
 });
 
-test('the history says what was done, by whom and why', async (t) => {
+test('the history records each change with its principal and reason', async (t) => {
   const send = await serve(t);
   const began = Date.now();
   const ada = { 'Kvd-Principal': 'ada', 'Kvd-Reason': Buffer.from('größer').toString('latin1') };
@@ -334,7 +334,7 @@ test('the history says what was done, by whom and why', async (t) => {
   }
 });
 
-test('a revision with many events comes whole, and counts once against the limit', async (t) => {
+test('a revision with many events is returned in full, and counts once against the limit', async (t) => {
   const send = await serve(t);
   const value = 'x'.repeat(40_000);
   for (let page = 0; page < 2; page += 1) {
@@ -362,7 +362,7 @@ test('a revision with many events comes whole, and counts once against the limit
   }
 });
 
-test('the outcome of a request can be asked by its key; if it was not done, it never will be', async (t) => {
+test('the outcome of a request can be queried by idempotency key; a request reported as never applied is fenced', async (t) => {
   const send = await serve(t);
   await send('PUT', '/v1/kv/a', '1', { 'Idempotency-Key': 'done' });
   const outcome = async (body: object): Promise<unknown> => (await send('POST', '/v1/outcome', body)).json();

@@ -20,7 +20,7 @@ const REPORT: MembersReport = {
   message: '',
 };
 
-test('GET and POST /v1/members go through the replica', async (t) => {
+test('GET and POST /v1/members are passed to the replica', async (t) => {
   const { port, replica } = await serve(t);
   replica.forced = { type: 'members', report: REPORT };
   const got = await call(port, 'GET', '/v1/members', undefined, { 'Kvd-Timeout-Ms': '77' });
@@ -41,7 +41,7 @@ test('GET and POST /v1/members go through the replica', async (t) => {
   t.equal((await call(port, 'HEAD', '/v1/members')).status, 200);
 });
 
-test('a change that is refused, impossible now or lost has the status that says so', async (t) => {
+test('a membership change that is refused, unavailable or unanswered returns the matching HTTP status', async (t) => {
   const { port, replica } = await serve(t);
   const remove = '{"change":{"type":"remove","id":3}}';
   const message = 'it would leave no quorum';
@@ -66,7 +66,7 @@ test('a change that is refused, impossible now or lost has the status that says 
   t.match([read.status, read.json()], [503, { code: 'KVD_TIMEOUT' }]);
 });
 
-test('bad requests about members are refused before the replica is asked', async (t) => {
+test('invalid membership requests are rejected before they reach the replica', async (t) => {
   const { port, replica } = await serve(t);
   const refused: readonly (readonly [string, string, string | undefined, number, RegExp])[] = [
     ['POST', '/v1/members', '{', 400, /not JSON/],

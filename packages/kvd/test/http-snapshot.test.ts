@@ -1,6 +1,6 @@
 /**
- * Tests GET /v1/snapshot: it sends a whole backup, no faster than the client reads, few at the same time, and
- * none of a state that may be wrong.
+ * Tests GET /v1/snapshot: it streams a complete backup with backpressure, limits concurrent snapshots, and never serves
+ * a state that may be wrong.
  */
 import { once } from 'node:events';
 import { get, type IncomingMessage } from 'node:http';
@@ -57,7 +57,7 @@ async function asked(port: number, path = '/v1/snapshot'): Promise<IncomingMessa
   return response;
 }
 
-/** Waits for turns of the event loop until `isSo`. */
+/** Yields to the event loop until `isSo` returns true. */
 async function turnsUntil(isSo: () => boolean): Promise<void> {
   while (!isSo()) await new Promise((resolve) => setImmediate(resolve));
 }
@@ -81,7 +81,7 @@ test('a snapshot is a backup of the state on disk, with its revision and hash', 
   t.match(replica.requests.slice(2), [{ type: 'scan', consistency: 'stale' }], 'no quorum is asked');
 });
 
-test('a snapshot waits until the disk has every acknowledged write, or says that this takes too long', async (t) => {
+test('a snapshot waits until every acknowledged write is on disk, or times out', async (t) => {
   const state = await stateOf(3, 10);
   const { port, replica } = await serve(t, {}, state);
   replica.chosenThrough = state.appliedThrough + 2;
@@ -94,7 +94,7 @@ test('a snapshot waits until the disk has every acknowledged write, or says that
   t.equal((await checkBackup(await waiting)).header.head.revision, 5);
 });
 
-test('a client that does not read stops the snapshot, and nothing is read ahead', async (t) => {
+test('a client that does not read pauses the snapshot (backpressure), and nothing is read ahead', async (t) => {
   const state = await stateOf(400, 200_000);
   let parts = 0;
   const counted: BackupState = {
@@ -116,7 +116,7 @@ test('a client that does not read stops the snapshot, and nothing is read ahead'
   let before = -1;
   while (before < parts) {
     before = parts;
-    // Longer than any part takes, so that reading ahead would show.
+    // Waits longer than reading any part takes, so that read-ahead would be detected.
     for (let turn = 0; turn < 500; turn += 1) await new Promise((resolve) => setImmediate(resolve));
   }
   t.ok(parts < 300, `${parts} of 400 parts were read for a client that reads none`);
@@ -124,7 +124,7 @@ test('a client that does not read stops the snapshot, and nothing is read ahead'
   t.ok(parts > 400);
 });
 
-test('two snapshots run at the same time; a client that leaves makes room', async (t) => {
+test('at most two snapshots run concurrently; a client that disconnects frees capacity for another', async (t) => {
   const state = await stateOf(400, 200_000);
   const { port } = await serve(t, {}, state);
   const [one, two] = await Promise.all([asked(port), asked(port)]);
@@ -137,7 +137,7 @@ test('two snapshots run at the same time; a client that leaves makes room', asyn
   t.equal((await checkBackup(two)).header.head.keys, 400, 'the other one is whole');
 });
 
-test('there is no snapshot of a state that may be wrong, is missing, or is not founded yet', async (t) => {
+test('a snapshot is refused if the state may be wrong, is missing, or has no configuration yet', async (t) => {
   const { port: witness } = await serve(t);
   t.match((await call(witness, 'GET', '/v1/snapshot')).json(), {
     code: 'KVD_UNAVAILABLE',
@@ -156,7 +156,7 @@ test('there is no snapshot of a state that may be wrong, is missing, or is not f
   t.equal((await call(port, 'HEAD', '/v1/snapshot')).status, 405);
 });
 
-test('when damage is found in the middle, the answer breaks off', async (t) => {
+test('damage found in the middle of a snapshot aborts the response', async (t) => {
   const state = await stateOf(50, 100_000);
   const broken: BackupState = {
     durableThrough: 50,

@@ -1,6 +1,6 @@
 /**
- * Tests GET /v1/watch over real sockets: first the stream, with the test as replica, then everything on a
- * real one.
+ * Tests GET /v1/watch over real sockets: first the event stream against a fake replica, then end to end against a real
+ * one.
  */
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, request as httpRequest, type Server } from 'node:http';
@@ -34,11 +34,11 @@ async function until(what: string, condition: () => boolean): Promise<void> {
 
 interface Watching {
   readonly sink: WatchSink;
-  /** The request with its bytes as text. */
+  /** The request, with its keys as strings. */
   readonly request: { from: string; to: string; fromRevision: number; previous: boolean };
 }
 
-/** Serves the routes for a replica that the test plays. */
+/** Serves the watch route for a fake replica that the test controls. */
 async function serve(t: Test, streamsMax?: number) {
   const watching: Watching[] = [];
   const gone: WatchSink[] = [];
@@ -105,7 +105,7 @@ interface Sent {
   readonly data: Record<string, unknown>;
 }
 
-/** Parses the stream as a browser does: a block with data is an event, and has the last id so far. */
+/** Parses the stream as a browser does: a block with data is an event, and carries the most recent id. */
 function eventsOf(text: string): Sent[] {
   const events: Sent[] = [];
   let id: string | undefined;
@@ -129,7 +129,7 @@ const entry = (key: string, modRevision: number, value: Uint8Array = utf8('v')):
 const put = (key: string, revision: number) =>
   ({ type: 'put', entry: entry(key, revision), previous: null }) as const;
 
-test('events, progress marks and the end have exactly these bytes', async (t) => {
+test('events, progress notifications and the end of a watch have the exact expected wire format', async (t) => {
   const { watching, port } = await serve(t);
   const stream = await open(t, port, '/v1/watch?prefix=a&from_revision=7&previous=true');
   t.match(stream.response, {
@@ -167,7 +167,7 @@ test('events, progress marks and the end have exactly these bytes', async (t) =>
   );
 });
 
-test('after a break in the middle of a revision all of it comes again, after its end none of it', async (t) => {
+test('a reconnect in the middle of a revision replays all of it; a reconnect after its end replays none of it', async (t) => {
   const { watching, port } = await serve(t);
   const ids = async (count: number): Promise<string[]> => {
     const stream = await open(t, port, '/v1/watch');
@@ -186,7 +186,7 @@ test('after a break in the middle of a revision all of it comes again, after its
   t.equal(watching.at(-1)?.request.fromRevision, 1);
 });
 
-test('ranges work as in other requests, and nonsense is refused before anything is watched', async (t) => {
+test('ranges work as in other requests, and invalid parameters are rejected before a watch is created', async (t) => {
   const { watching, port } = await serve(t);
   for (const [query, from, to, fromRevision] of [
     ['', '', '', 0],
@@ -219,7 +219,7 @@ test('ranges work as in other requests, and nonsense is refused before anything 
   t.equal(watching.length, before);
 });
 
-test('a watch that the replica refuses is an ordinary error, which says where to continue', async (t) => {
+test('a watch that the replica refuses returns an ordinary HTTP error with the revision to resume from', async (t) => {
   const { first, port, gone } = await serve(t);
   for (const [code, status] of [
     ['KVD_COMPACTED', 410],
@@ -236,7 +236,7 @@ test('a watch that the replica refuses is an ordinary error, which says where to
   await until('all are forgotten', () => gone.length === 4);
 });
 
-test('a client that leaves is forgotten and makes room for another', async (t) => {
+test('a client that disconnects has its watch removed, which frees capacity for another', async (t) => {
   const { watching, gone, port } = await serve(t, 2);
   const streams = [await open(t, port, '/v1/watch'), await open(t, port, '/v1/watch')];
   const reply = await call(port, 'GET', '/v1/watch');
@@ -250,7 +250,7 @@ test('a client that leaves is forgotten and makes room for another', async (t) =
   t.equal(third.response.statusCode, 200);
 });
 
-test('one token cannot take the places of all watches', async (t) => {
+test('one token cannot use up the watch limit for other tokens', async (t) => {
   const { port } = await serve(t, 10);
   for (let i = 0; i < 10; i += 1) await open(t, port, '/v1/watch', { authorization: 'Bearer many' });
   t.equal((await call(port, 'GET', '/v1/watch', '', { authorization: 'Bearer many' })).status, 429);
@@ -258,7 +258,7 @@ test('one token cannot take the places of all watches', async (t) => {
   t.equal(other.response.statusCode, 200);
 });
 
-test('the replica can see how much a client has not read', async (t) => {
+test('the replica can see how many bytes are buffered for a slow client', async (t) => {
   const { watching, port } = await serve(t);
   const socket = connect(port, '127.0.0.1');
   t.teardown(() => socket.destroy());
@@ -282,7 +282,7 @@ test('the replica can see how much a client has not read', async (t) => {
   await t.resolves(until('all has arrived', () => read >= told * 1024 * 1024 - 1024 * 1024));
 });
 
-test('on a real replica a watch goes from the past to the present, survives a break, and ends when it stops', async (t) => {
+test('on a real replica a watch replays history, follows live events, resumes after a disconnect, and ends at shutdown', async (t) => {
   const [port = 0] = await freePorts(1);
   const options = await optionsOf(1, `1=127.0.0.1:${port}`, join(t.testdir({}), 'data'));
   const daemon = await startDaemon(options, ports);
@@ -313,7 +313,7 @@ test('on a real replica a watch goes from the past to the present, survives a br
   await until('it goes on', () => eventsOf(again.text()).length === 1);
   t.match(eventsOf(again.text()), [{ id: `${fourth}`, data: { type: 'put', key: 'a2', value: 'late' } }]);
   t.equal(daemon.status().watches, 1);
-  // A watch never ends, so no later request of its connection is answered.
+  // A watch response never ends, so later pipelined requests on its connection get no response.
   const impatient = connect(port, '127.0.0.1');
   for (let i = 0; i < 5; i += 1) impatient.write('GET /v1/watch?prefix=a HTTP/1.1\r\nHost: h\r\n\r\n');
   await until('they are open', () => daemon.status().watches === 6);
@@ -333,7 +333,7 @@ test('on a real replica a watch goes from the past to the present, survives a br
   });
 });
 
-test('an EventSource misses nothing after a break, even when nothing had happened before it', async (t) => {
+test('an EventSource misses no event after a disconnect, even if it had received none before', async (t) => {
   const [port = 0, outside = 0] = await freePorts(2);
   const daemon = await startDaemon(
     await optionsOf(1, `1=127.0.0.1:${port}`, join(t.testdir({}), 'data')),

@@ -46,7 +46,7 @@ test('a key is put, read with its revisions, put again and deleted', async (t) =
   t.strictSame(absent.json(), { code: 'KVD_NOT_FOUND', message: 'there is no such key' });
 });
 
-test('a key in a path may have any bytes: + is a plus, and the path is not normalised', async (t) => {
+test('a key in a path may contain any bytes: + is a plus sign, and the path is not normalized', async (t) => {
   const { port, replica } = await serve(t);
   const keys: readonly (readonly [string, string])[] = [
     ['%FF%00', 'ff00'],
@@ -107,7 +107,7 @@ test('the keys . and .., which URL libraries resolve, can be given as a paramete
   t.equal((await call(port, 'POST', '/v1/kv?key=a')).status, 405);
 });
 
-test('unknown parameters, headers and paths are refused before anything is done', async (t) => {
+test('unknown parameters, headers and paths are rejected before they reach the replica', async (t) => {
   const { port, replica } = await serve(t);
   const refused: readonly (readonly [string, string, Record<string, string>, number, RegExp])[] = [
     ['GET', '/v1/kv/a?consistency=eventual', {}, 400, /linearizable or stale, not "eventual"/],
@@ -172,7 +172,7 @@ test('timeouts, consistency and idempotency keys reach the replica', async (t) =
   t.match(other.json(), { code: 'KVD_IDEMPOTENCY_CONFLICT' });
 });
 
-test('the status of an error says whether the request was done', async (t) => {
+test('the HTTP status of an error shows whether the request may have been applied', async (t) => {
   const { port, replica } = await serve(t);
   replica.forced = unavailable;
   t.equal((await call(port, 'PUT', '/v1/kv/a', '1')).status, 503, 'no session could be opened');
@@ -197,7 +197,7 @@ test('the status of an error says whether the request was done', async (t) => {
   t.equal((await call(port, 'PUT', '/v1/kv/a', '1')).status, 429);
 });
 
-test('without an answer of the replica a write is unknown and a read is unavailable', async (t) => {
+test('if the replica does not respond, a write has an unknown outcome and a read is unavailable', async (t) => {
   const { port, replica } = await serve(t);
   t.equal((await call(port, 'PUT', '/v1/kv/a', '1')).status, 200);
   replica.forced = 'silence';
@@ -211,7 +211,7 @@ test('without an answer of the replica a write is unknown and a read is unavaila
   t.match(read.json(), { code: 'KVD_TIMEOUT' });
 });
 
-test('a scan returns lines in the order of keys, over several pages, with base64 for other bytes than text', async (t) => {
+test('a scan returns lines in key order across several pages, with base64 for bytes that are not text', async (t) => {
   const { port, replica } = await serve(t);
   for (const key of ['b', 'aa', 'a%FF', 'ab', 'a']) await call(port, 'PUT', `/v1/kv/${key}`, `v${key}`);
   await call(port, 'PUT', '/v1/kv/b', Buffer.from([0xff]));
@@ -251,7 +251,7 @@ test('a scan returns lines in the order of keys, over several pages, with base64
   t.equal((await lines('')).length, 1);
 });
 
-test('a scan that fails in the middle ends as a broken answer, not as a short one', async (t) => {
+test('a scan that fails midway aborts the response instead of returning a short result', async (t) => {
   const { port, replica } = await serve(t);
   for (const key of ['a', 'b', 'c', 'd']) await call(port, 'PUT', `/v1/kv/${key}`, 'x');
   const real = replica.request.bind(replica);
@@ -262,7 +262,7 @@ test('a scan that fails in the middle ends as a broken answer, not as a short on
   await t.rejects(call(port, 'GET', '/v1/kv'), { code: 'ECONNRESET' });
 });
 
-test('an HTTP/1.0 client is told the length of a scan, so it notices a broken one', async (t) => {
+test('an HTTP/1.0 client receives the Content-Length of a scan, so it can detect truncation', async (t) => {
   const { port, replica } = await serve(t);
   for (let i = 0; i < 5; i += 1) await call(port, 'PUT', `/v1/kv/k${i}`, 'x'.repeat(400_000));
   const get = async (target: string): Promise<{ told: number; body: string }> => {
@@ -285,7 +285,7 @@ test('an HTTP/1.0 client is told the length of a scan, so it notices a broken on
   t.ok(body.length > 0 && body.length < told, `${body.length} of ${told} bytes`);
 });
 
-test('a client that does not read stops the scan, and does not fill the memory', async (t) => {
+test('a client that does not read pauses the scan (backpressure), so memory stays bounded', async (t) => {
   const { port, replica } = await serve(t);
   const value = 'x'.repeat(512 * 1024);
   for (let i = 0; i < 64; i += 1) await call(port, 'PUT', `/v1/kv/${i}`, value);
@@ -309,7 +309,7 @@ async function settled(read: () => number): Promise<void> {
   }
 }
 
-test('the largest value is accepted, and one more byte is refused with an answer', async (t) => {
+test('a value of the maximum size is accepted, and one more byte is rejected with an error response', async (t) => {
   const { port, replica } = await serve(t);
   const limit = 1024 * 1024;
   t.equal((await call(port, 'PUT', '/v1/kv/a', Buffer.alloc(limit))).status, 200);
@@ -339,7 +339,7 @@ test('the largest value is accepted, and one more byte is refused with an answer
   t.match(await endless.closed, /^HTTP\/1.1 413 /, 'and nobody sends for ever');
 });
 
-test('a client that sends slowly, or nothing, loses its connection', async (t) => {
+test('a slow or idle client is disconnected', async (t) => {
   const { port, server } = await serve(t, { headersMs: 100, requestMs: 200, idleMs: 100, checkMs: 20 });
   const slow = raw(port, 'GET /v1/kv/a HTTP/1.1\r\nHost: h\r\nX-');
   const drip = setInterval(() => slow.socket.write('a'), 20);
@@ -355,7 +355,7 @@ test('a client that sends slowly, or nothing, loses its connection', async (t) =
   t.equal(server.activeRequests, 0);
 });
 
-test('bytes that are not HTTP, and endless headers, are refused, and the server goes on', async (t) => {
+test('non-HTTP bytes and oversized headers are rejected, and the server keeps running', async (t) => {
   const { port } = await serve(t);
   t.match(await raw(port, '\x00\x01\x02garbage\r\n\r\n').closed, /^HTTP\/1.1 400 .*KVD_BAD_REQUEST/s);
   const long = `GET /v1/kv/a HTTP/1.1\r\nHost: h\r\nX: ${'y'.repeat(60_000)}\r\n\r\n`;
@@ -363,7 +363,7 @@ test('bytes that are not HTTP, and endless headers, are refused, and the server 
   t.equal((await call(port, 'GET', '/livez')).status, 200);
 });
 
-test('garbage after a write gets no answer that could be taken for that of the write', async (t) => {
+test('garbage after a write gets no error response that could be mistaken for the response to the write', async (t) => {
   const { port, replica, requester } = await serve(t, { headersMs: 100, requestMs: 200, checkMs: 20 });
   const write = (body: string, length = body.length): string =>
     `PUT /v1/kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: ${length}\r\n\r\n${body}`;
@@ -376,7 +376,7 @@ test('garbage after a write gets no answer that could be taken for that of the w
   requester.close();
 });
 
-test('pipelined requests are done in order', async (t) => {
+test('pipelined requests are executed in order', async (t) => {
   const { port, replica } = await serve(t);
   const send = (method: string, body = ''): string =>
     `${method} /v1/kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
@@ -394,7 +394,7 @@ test('pipelined requests are done in order', async (t) => {
   socket.destroy();
 });
 
-test('a client that leaves with many pipelined requests leaves none behind', async (t) => {
+test('a client that disconnects with many pipelined requests leaves no active requests behind', async (t) => {
   const { port, replica, server, requester } = await serve(t);
   replica.forced = 'silence';
   const send = (method: string): string =>
@@ -416,7 +416,7 @@ test('a client that leaves with many pipelined requests leaves none behind', asy
   requester.close();
 });
 
-test('a connection with too many unanswered requests ends, and the others go on', async (t) => {
+test('a connection with too many pending requests is closed, and other connections are unaffected', async (t) => {
   const { port, replica, server } = await serve(t, { unansweredOfOne: 50, unanswered: 60 });
   replica.forced = 'silence';
   const get = 'GET /v1/kv/a HTTP/1.1\r\nHost: h\r\n\r\n';
@@ -432,7 +432,7 @@ test('a connection with too many unanswered requests ends, and the others go on'
   for (const { socket } of [few, more]) socket.destroy();
 });
 
-test('an offer of another protocol is ignored, and the request is done', async (t) => {
+test('an upgrade offer for another protocol is ignored, and the request is served', async (t) => {
   const { port } = await serve(t);
   const offer = 'Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__\r\n';
   const put = `PUT /v1/kv/a HTTP/1.1\r\nHost: h\r\n${offer}Content-Length: 3\r\n\r\nabc`;
@@ -442,7 +442,7 @@ test('an offer of another protocol is ignored, and the request is done', async (
   await once(socket, 'data');
   socket.write(chunked);
   await once(socket, 'data');
-  // After a request without a body the next one need not wait.
+  // After a request without a body, the next request can be pipelined immediately.
   socket.write(`GET /livez HTTP/1.1\r\nHost: h\r\n${offer}\r\n${get}`);
   t.match(await closed, /^(HTTP\/1.1 200 .*){4}\r\n\r\nxyz$/s);
   t.equal((await call(port, 'GET', '/v1/kv/a')).body.toString(), 'abc');
@@ -461,7 +461,7 @@ test('an offer of another protocol is ignored, and the request is done', async (
   t.match(await slow.closed, /"revision":3.*\r\n\r\nx{1000}/s);
 });
 
-test('another protocol never begins in the place of an answer', async (t) => {
+test('a protocol upgrade never starts while a response is pending', async (t) => {
   const { port, replica, requester } = await serve(t);
   replica.forced = 'silence';
   const put = 'PUT /v1/kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx';
@@ -472,7 +472,7 @@ test('another protocol never begins in the place of an answer', async (t) => {
   requester.close();
 });
 
-test('a write with an HTTP condition is refused, because the condition would be ignored', async (t) => {
+test('a write with an HTTP conditional header is rejected, because the condition would be ignored', async (t) => {
   const { port } = await serve(t);
   for (const name of ['If-None-Match', 'If-Match', 'If-Unmodified-Since']) {
     const refused = await call(port, 'PUT', '/v1/kv/a', 'x', { [name]: '*' });
@@ -481,7 +481,7 @@ test('a write with an HTTP condition is refused, because the condition would be 
   t.equal((await call(port, 'GET', '/v1/kv/a')).status, 404);
 });
 
-test('a request may have the whole URL, as for a proxy', async (t) => {
+test('a request target may be an absolute URL, as sent to a proxy', async (t) => {
   const { port } = await serve(t);
   const request = (target: string): string =>
     `GET ${target} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n`;
@@ -489,7 +489,7 @@ test('a request may have the whole URL, as for a proxy', async (t) => {
   t.match(await raw(port, request('http://kvd')).closed, /^HTTP\/1.1 404 /);
 });
 
-test('scans above the limit wait for their turn, but not for ever', async (t) => {
+test('scans above the concurrency limit are queued, with a timeout', async (t) => {
   const { port, replica } = await serve(t, { listings: 10, listingWaitMs: 300 });
   replica.forced = 'silence';
   const gone = Array.from({ length: 10 }, () => connect(port, '127.0.0.1'));
@@ -516,7 +516,7 @@ test('scans above the limit wait for their turn, but not for ever', async (t) =>
   t.equal((await waits).status, 200, 'room is what those leave that are gone');
 });
 
-test('too many requests at once are refused as overloaded, too many connections dropped', async (t) => {
+test('requests above the concurrency limit are rejected as overloaded, and excess connections are dropped', async (t) => {
   const { port, replica, requester } = await serve(t, { requests: 2, connections: 3 });
   replica.forced = 'silence';
   const waiting = [1, 2].map(() => call(port, 'GET', '/v1/kv/a').then((reply) => reply.status));
@@ -600,7 +600,7 @@ test('status, health and metrics', async (t) => {
   }
 });
 
-test('chaos is shown and set while the replica runs', async (t) => {
+test('chaos settings can be read and changed at run time', async (t) => {
   const { port, replica } = await serve(t);
   const off = { failRate: 0, intervalMs: 1_000, downMs: 1_000, roles: ['acceptor'], down: [] };
   t.strictSame((await call(port, 'GET', '/v1/chaos')).json(), off);
@@ -627,7 +627,7 @@ test('chaos is shown and set while the replica runs', async (t) => {
   t.strictSame(replica.calls, ['campaign']);
 });
 
-test('upgrades go to the owner of their path', async (t) => {
+test('upgrade requests are routed to the handler of their path', async (t) => {
   const { port } = await serve(t);
   const upgrade = (path: string) =>
     `GET ${path} HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n`;
@@ -636,7 +636,7 @@ test('upgrades go to the owner of their path', async (t) => {
   t.match(await raw(port, upgrade('/__proto__')).closed, /^HTTP\/1.1 404 /);
 });
 
-test('a server that closes finishes the answer under way', async (t) => {
+test('a closing server completes the response in flight', async (t) => {
   const { port, replica, server, requester } = await serve(t);
   replica.forced = 'silence';
   const waiting = call(port, 'GET', '/v1/kv/a');

@@ -15,7 +15,7 @@ import { optionsFrom, ports, untilReady } from './daemons.js';
 const CLUSTER = 'c'.repeat(32);
 const MEMBER = { id: 1, address: 'db1:1', incarnation: 'a'.repeat(32), connected: true, role: 'voter' };
 
-/** Starts a server with this answer, and returns its HOST:PORT. */
+/** Starts a server with the given request listener, and returns its HOST:PORT. */
 async function answering(t: Test, listener: RequestListener): Promise<string> {
   const server = createServer(listener).listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -32,7 +32,7 @@ const saying = (t: Test, body: unknown, status = 200): Promise<string> =>
     response.writeHead(status, { Connection: 'close' }).end(JSON.stringify(body));
   });
 
-test('a joining replica asks until another one knows the members, and logs each obstacle once', async (t) => {
+test('a joining replica polls until another replica returns the members, and logs each failure once', async (t) => {
   let founded = false;
   const paths = new Set<string>();
   const late = await answering(t, ({ url = '' }, response) => {
@@ -48,7 +48,7 @@ test('a joining replica asks until another one knows the members, and logs each 
     [await saying(t, 'x'.repeat(1_100_000))]: /more than 1048576 bytes/,
     [late]: /knows no cluster yet/,
   };
-  // Taken last, because a free port might otherwise be given to one of the others.
+  // Allocated last, because the free port might otherwise be assigned to one of the servers above.
   const [nobody = 0] = await freePorts(1);
   asked[`127.0.0.1:${nobody}`] = /ECONNREFUSED/;
   const said: { address: string; reason: string }[] = [];
@@ -74,7 +74,7 @@ test('a joining replica asks until another one knows the members, and logs each 
     t.match(said.find((line) => line.address === address)?.reason, why, String(why));
 });
 
-test('a replica gives way only to a cluster that leads without it, and only if it is alone in its own', async (t) => {
+test('a replica yields only to a cluster that has a leader without it, and only if it is the sole member of its own cluster', async (t) => {
   const gone = { ...MEMBER, connected: false };
   const other = { ...MEMBER, id: 2 };
   const theirs = { clusterId: CLUSTER, ready: true, members: [gone, other] };
@@ -106,12 +106,12 @@ test('a replica gives way only to a cluster that leads without it, and only if i
   t.notOk(await givesWay(theirs, [MEMBER, other]), 'its own cluster has other members');
 });
 
-test('a joining replica can ask ports that fetch() refuses', async (t) => {
+test('a joining replica can connect to ports that fetch() blocks', async (t) => {
   const server = createServer((_request, response) => {
     response.end(JSON.stringify({ clusterId: CLUSTER, members: [MEMBER] }));
   });
   t.teardown(() => server.close());
-  // Any of these ports will do, because another program may have one.
+  // Tries several blocked ports, because another process may be using one.
   for (const port of [10_080, 6_000, 6_566, 6_697, 5_061, 4_190]) {
     server.listen(port, '127.0.0.1');
     if (!(await once(server, 'listening').catch(() => null))) continue;
@@ -134,7 +134,7 @@ async function startWith(t: Test, daemonPorts: DaemonPorts, argv: readonly strin
   return daemon;
 }
 
-/** Ports of a daemon whose log lines go into `lines`. */
+/** Returns the dependencies for a daemon whose log lines are collected in `lines`. */
 function logTo(lines: string[]): DaemonPorts {
   const stream = new Writable({
     write: (chunk: Buffer, _encoding, done) => {
@@ -150,7 +150,7 @@ interface Members {
   readonly waiting: readonly { readonly id: number; readonly witness: boolean }[];
 }
 
-/** Waits until the leader's report is like this, and returns it. */
+/** Waits until the leader's members report satisfies the predicate, and returns it. */
 async function membersOnce(daemon: Daemon, isSo: (members: Members) => boolean): Promise<Members> {
   for (;;) {
     const response = await fetch(`http://${daemon.address}/v1/members`);

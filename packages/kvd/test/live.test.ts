@@ -1,4 +1,4 @@
-/** Tests how people watch replicas at work: GET /v1/live, GET /v1/slots, and what they may cost. */
+/** Tests live tracing of replicas (GET /v1/live and GET /v1/slots) and the limits on its overhead. */
 import { IncomingMessage, ServerResponse } from 'node:http';
 import { Socket } from 'node:net';
 import { join } from 'node:path';
@@ -31,7 +31,7 @@ interface Step {
   readonly kind?: string;
 }
 
-test('a put is told step by step, and its slot remembers the same times', async (t) => {
+test('a put is streamed step by step, and /v1/slots reports the same timestamps', async (t) => {
   const [port = 0] = await freePorts(1);
   const options = await optionsOf(1, `1=127.0.0.1:${port}`, join(t.testdir({}), 'data'));
   const daemon = await startDaemon(options, ports);
@@ -51,7 +51,7 @@ test('a put is told step by step, and its slot remembers the same times', async 
       const [, data] = /^event: steps\ndata: (.*)$/.exec(event) ?? [];
       if (data !== undefined) steps.push(...(JSON.parse(data) as Step[]));
     }
-    // The replica's own session may have been opened before.
+    // The replica may have opened its internal session first.
     const request = steps.find(({ key }) => key === 'a')?.request;
     if (steps.some((step) => step.type === 'answered' && step.request === request)) break;
   }
@@ -87,7 +87,7 @@ test('a put is told step by step, and its slot remembers the same times', async 
   t.equal((await call(port, 'GET', '/v1/slots?key=none')).status, 404);
 });
 
-test('a replica that was away knows at which ballot a change was proposed', async (t) => {
+test('a replica that was down reports the ballot at which a missed change was proposed', async (t) => {
   const addresses = await freePorts(3);
   const peers = addresses.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join();
   const start = async (id: number) =>
@@ -123,7 +123,7 @@ test('a replica that was away knows at which ballot a change was proposed', asyn
   t.equal((await call(addresses[0] ?? 0, 'POST', '/v1/hour')).status, 405);
 });
 
-test('a slot that is chosen, and still on its way to the log, is waited for', async (t) => {
+test('reading a slot that is chosen but not yet in the log waits for the write', async (t) => {
   const times = new SlotTimes();
   const entry = { slot: 1, ballot: ZERO_BALLOT, value: { type: 'noop' }, chosen: true } as const;
   let reads = 0;
@@ -131,7 +131,7 @@ test('a slot that is chosen, and still on its way to the log, is waited for', as
     {
       read: (_from, _through, _bytes, done) => {
         reads += 1;
-        // The write ends while the log is being read, and this look misses it.
+        // The write completes while the log is being read, so this read misses it.
         if (reads === 3) times.mark('durable', 1, 9);
         done(null, reads > 3 ? [entry] : []);
       },
@@ -144,7 +144,7 @@ test('a slot that is chosen, and still on its way to the log, is waited for', as
   t.equal(reads, 4);
 });
 
-/** A hub of replica 1, whose watchers are told what replica 2 does. */
+/** Creates a hub for replica 1, whose watchers receive the steps of replica 2. */
 function startHub() {
   const clock = new FakeClock();
   const recorder: WorkRecorder = new WorkRecorder(
@@ -166,10 +166,10 @@ function startHub() {
   return { clock, recorder, hub };
 }
 
-test('a reader that does not read costs a bounded amount of memory, and is dropped', async (t) => {
+test('a client that does not read uses a bounded amount of memory, and is dropped', async (t) => {
   const { hub } = startHub();
   const request = new IncomingMessage(new Socket());
-  // Nothing that is written to it leaves.
+  // Nothing written to this response is ever sent.
   const response = new ServerResponse(request);
   new LiveStreams(hub, 1, () => null).serve(
     new Call(request, response, false, new Requester(new FakeReplica()), '', ''),
@@ -182,7 +182,7 @@ test('a reader that does not read costs a bounded amount of memory, and is dropp
   t.equal(hub.watchers, 0);
 });
 
-test('a replica that nobody watches any more records nothing', async (t) => {
+test('a replica stops recording when it has no watchers left', async (t) => {
   const { hub, recorder, clock } = startHub();
   const sink = { tell: () => undefined, end: () => undefined };
   t.equal(recorder.isOn, false);
@@ -199,7 +199,7 @@ test('a replica that nobody watches any more records nothing', async (t) => {
   t.equal(clock.waiting, 0, 'and no timer runs');
 });
 
-test('under load some slots are told, but each of them whole', async (t) => {
+test('under load slots are sampled, and each sampled slot has all its steps', async (t) => {
   const recorder = new WorkRecorder(
     1,
     () => 7,
@@ -225,7 +225,7 @@ test('under load some slots are told, but each of them whole', async (t) => {
   );
 });
 
-test('the slot of a revision is found while its neighbours are remembered', async (t) => {
+test('the slot of a revision is found while the neighboring slots are still in the ring buffer', async (t) => {
   const times = new SlotTimes();
   t.equal(times.newest, 0);
   for (const [slot, revision] of [
@@ -248,12 +248,12 @@ test('the slot of a revision is found while its neighbours are remembered', asyn
   t.equal(times.timesOf(20_002), null, 'the ring is full');
 });
 
-/** Slot 7, as its leader 1 and its follower 2 remember it. */
+/** The timestamps of slot 7 as recorded by the leader (replica 1) and a follower (replica 2). */
 const LED = { arrived: 10, proposed: 11, accepted: 11.5, durable: 14, chosen: 15, applied: 16 };
 const FOLLOWED = { arrived: null, proposed: null, accepted: 12, durable: 13, chosen: 60, applied: 61 };
 const SEVEN = [{ slot: 7, ballot: '2.1' }];
 
-/** The joined times of both replicas, by the names of the steps. */
+/** Returns the aligned timestamps of both replicas, keyed by step name. */
 async function together(led: typeof LED | object, followed: typeof FOLLOWED | object) {
   const answers = await alignTimelines(SEVEN, [
     { id: 1, times: [{ ...LED, ...led }], votes: [[2]] },
@@ -264,7 +264,7 @@ async function together(led: typeof LED | object, followed: typeof FOLLOWED | ob
   return { leader, follower };
 }
 
-test('the times of a slot are on one clock, whatever the clocks of replicas say', async (t) => {
+test('the timestamps of a slot are aligned to one timeline despite clock skew between replicas', async (t) => {
   t.same(
     await together({}, {}),
     { leader: LED, follower: FOLLOWED },
@@ -284,7 +284,7 @@ test('the times of a slot are on one clock, whatever the clocks of replicas say'
   }
 });
 
-test('a replica that answers later tells nothing that follows from what the others did not know', async (t) => {
+test('steps from a replica that responds later are omitted if their causes are missing from the other responses', async (t) => {
   t.match((await together({ chosen: null, applied: null }, {})).follower, {
     durable: 13,
     chosen: null,
@@ -303,7 +303,7 @@ test('a replica that answers later tells nothing that follows from what the othe
   );
 });
 
-test('a slot that is known to be chosen keeps its first times when it is proposed again', async (t) => {
+test('a slot known to be chosen keeps its original timestamps when it is proposed again', async (t) => {
   const times = new SlotTimes();
   for (const [at, stage] of (['accepted', 'durable', 'chosen', 'applied'] as const).entries())
     times.mark(stage, 7, at + 1, 3);
@@ -316,7 +316,7 @@ test('a slot that is known to be chosen keeps its first times when it is propose
   t.match(times.timesOf(8), { accepted: 50, durable: null }, 'until then, only the last value counts');
 });
 
-test('a process that had to wait while it read the time does not get it wrong', async (t) => {
+test('a process pause while reading the wall clock does not skew the time', async (t) => {
   const now = { trueMs: 1_000.7, pauseMs: 0 };
   const wallMs = (): number => {
     const read = Math.floor(now.trueMs);
@@ -333,7 +333,7 @@ test('a process that had to wait while it read the time does not get it wrong', 
   t.ok(Math.abs(follower.nowMs() - now.trueMs - 5_000) <= 1, 'it follows when the clock is set');
 });
 
-test('a clock that is an hour ahead does not move the time in the log', async (t) => {
+test('a clock that jumps an hour ahead does not shift the time in the log', async (t) => {
   const now = { steadyMs: 0, jumpMs: 0, aheadMs: null as number | null };
   const clocks = { wallMs: () => 1_000_000 + now.steadyMs + now.jumpMs, steadyMs: () => now.steadyMs };
   const clock = new AgreedClock(() => now.aheadMs, clocks);

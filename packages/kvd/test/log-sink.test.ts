@@ -1,4 +1,4 @@
-/** Tests the log with a slow reader, a full disk and no reader, on a real pipe and a real full device. */
+/** Tests log output with a slow reader, a full disk and no reader, using a real pipe and /dev/full. */
 import { execFileSync } from 'node:child_process';
 import { closeSync, constants, openSync, readSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,7 +7,7 @@ import { LogSink } from '../src/log/log-sink.js';
 
 const LINE = `{"event":"x","text":"${'.'.repeat(1_000)}"}\n`;
 
-/** Makes a pipe that does not block, like the stderr that Node.js gives to a process. */
+/** Creates a non-blocking pipe, like the stderr that Node.js gives to a process. */
 function pipe(t: Test): { readonly fd: number; readonly read: () => string } {
   const file = join(t.testdir({}), 'fifo');
   execFileSync('mkfifo', [file]);
@@ -43,7 +43,7 @@ test('a slow reader gets every line, in order', async (t) => {
   t.ok(got === expected);
 });
 
-test('when too much waits, whole lines are dropped, and their number is reported later', async (t) => {
+test('when the buffer is full, whole lines are dropped, and their number is reported later', async (t) => {
   const { fd, read } = pipe(t);
   const said: number[] = [];
   const sink = new LogSink(fd, (dropped) => {
@@ -58,8 +58,8 @@ test('when too much waits, whole lines are dropped, and their number is reported
   const sum = (): number => said.reduce((a, b) => a + b, 0);
   const lines: string[] = [];
   let rest = '';
-  // It is chance how often there is room meanwhile, and what comes last. Until drops are reported, lines are
-  // missing here.
+  // How often the buffer has space in between, and which line comes last, depends on timing. Until the drops are
+  // reported, the line count here falls short.
   while (sum() === 0 || lines.length < count - sum() + said.length) {
     const parts = (rest + read()).split('\n');
     rest = parts.pop() ?? '';
@@ -74,7 +74,7 @@ test('when too much waits, whole lines are dropped, and their number is reported
   );
 });
 
-test('the process waits half a second for a reader that takes nothing, then ends', async (t) => {
+test('at exit the process waits half a second for a stalled reader, then gives up', async (t) => {
   const { fd, read } = pipe(t);
   const sink = new LogSink(fd, () => undefined);
   for (let i = 0; i < 500; i++) sink.write(line(i));
@@ -84,7 +84,7 @@ test('the process waits half a second for a reader that takes nothing, then ends
   while (read() !== '') await turn();
   sink.write('the last\n');
   sink.flush();
-  // A thread of the pool may still write it.
+  // The write may still be in progress in the thread pool.
   let got = '';
   while (!got.endsWith('the last\n')) {
     got += read();
@@ -93,7 +93,7 @@ test('the process waits half a second for a reader that takes nothing, then ends
   t.pass('where there is room all is written');
 });
 
-test('a full disk costs lines, and nothing else', async (t) => {
+test('a full disk drops log lines and has no other effect', async (t) => {
   const fd = openSync('/dev/full', 'w');
   t.teardown(() => closeSync(fd));
   const sink = new LogSink(fd, (dropped) => t.fail(`room for more, after ${dropped}`));

@@ -1,4 +1,4 @@
-/** Logins at several replicas that share a state. */
+/** Tests logins at several replicas that share a state. */
 import { decodeCommand, type Password, type Request, type Response, tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { verifyLoginToken } from '../src/rights/login-tokens.js';
@@ -15,7 +15,7 @@ class State implements LoginState {
     return name === 'ann' ? this.password : null;
   }
 
-  /** A replica with this state, or with another one that is behind. */
+  /** Creates the login service of a replica with this state, or with a given stale one. */
   replica(known: LoginState = this): Logins {
     const request = (asked: Request): Promise<Response> => {
       if (!this.hasLeader)
@@ -31,7 +31,7 @@ class State implements LoginState {
   }
 }
 
-test('a login is good at every replica, and the state tells nobody how to make one', async (t) => {
+test('a login token is valid at every replica, and cannot be forged from the state', async (t) => {
   const state = new State();
   const [one, other] = [state.replica(), state.replica()];
   t.teardown(() => Promise.all([one.close(), other.close()]));
@@ -51,7 +51,7 @@ test('a login is good at every replica, and the state tells nobody how to make o
   );
 });
 
-test('while nobody can judge a login, it is not called bad', async (t) => {
+test('a login token that cannot be verified yet fails as unavailable, not as invalid', async (t) => {
   const state = new State();
   const one = state.replica();
   const behind = state.replica({ loginKeys: new Uint8Array(0), passwordOf: () => null });

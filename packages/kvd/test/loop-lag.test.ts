@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { LoopLag } from '../src/metrics/loop-lag.js';
 
-test('lag is the delay of a look, and everybody can read it for a minute or two', (t) => {
+test('event loop lag is the delay of a sample, and stays visible to every scraper for one to two minutes', (t) => {
   let nowMs = 1_000;
   const told: number[] = [];
   const lag = new LoopLag((seconds) => told.push(seconds), nowMs);

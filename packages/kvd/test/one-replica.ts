@@ -1,4 +1,4 @@
-/** A cluster of one real replica for tests of its HTTP, and what they check again and again. */
+/** A single-replica cluster for HTTP tests, and common assertions. */
 import { join } from 'node:path';
 import type { Test } from 'tap';
 import { freePorts } from '../../../test/support/ports.js';
@@ -13,9 +13,7 @@ export type Send = (
   headers?: Record<string, string>,
 ) => Promise<Reply>;
 
-/**
- * Starts a cluster of one replica, and returns functions to talk to it. An object as body is sent as JSON.
- */
+/** Starts a single-replica cluster and returns a function that sends requests to it. An object body is sent as JSON. */
 export async function serve(t: Test): Promise<Send> {
   const [port = 0] = await freePorts(1);
   const options = await optionsOf(1, `1=127.0.0.1:${port}`, join(t.testdir({}), 'data'));

@@ -3,7 +3,7 @@ import { test } from 'tap';
 import { connectionsFor, openFiles, openFilesMax, watchOpenFiles } from '../src/http/open-files.js';
 import { FakeClock } from './fake-clock.js';
 
-test('connections leave enough files for the stores', (t) => {
+test('the connection limit leaves enough file descriptors for the stores', (t) => {
   t.equal(connectionsFor(Number.POSITIVE_INFINITY), 8_192);
   t.equal(connectionsFor(1_048_576), 8_192);
   t.equal(connectionsFor(4_096), 4_096 - 2_048);
@@ -13,7 +13,7 @@ test('connections leave enough files for the stores', (t) => {
   t.end();
 });
 
-test('the limit is that of the system', (t) => {
+test('the open file limit is read from the operating system', (t) => {
   const limits = 'Limit                     Soft Limit           Hard Limit           Units\n';
   const directory = t.testdir({
     some: `${limits}Max open files            1024                 524288               files\n`,
@@ -25,7 +25,7 @@ test('the limit is that of the system', (t) => {
   t.end();
 });
 
-test('the log says when hardly any open file is left, as long as it is so', (t) => {
+test('a warning is logged repeatedly while file descriptors are nearly exhausted', (t) => {
   const clock = new FakeClock();
   const warnings: unknown[] = [];
   let open = 900;

@@ -1,6 +1,4 @@
-/**
- * The tables of the manual say what the code does: options, exit codes, metrics, HTTP statuses and limits.
- */
+/** Tests that the tables in the manual match the code: options, exit codes, metrics, HTTP statuses and limits. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import * as protocol from '@kvd/protocol';
@@ -29,7 +27,7 @@ test('every flag that CONFIGURATION names exists', async (t) => {
   for (const name of new Set(names)) t.ok(known.includes(name), `--${name}`);
 });
 
-test('the configuration file that it shows is one', async (t) => {
+test('the example configuration file in CONFIGURATION is valid', async (t) => {
   const [, json = ''] = /^```json\n([^]*?)^```$/m.exec(configuration) ?? [];
   const file = path.join(t.testdir(), 'kvd.json');
   writeFileSync(file, json);
@@ -78,7 +76,7 @@ test('every metric that OPERATIONS names exists', async (t) => {
   for (const name of new Set(names)) t.ok(known.includes(name), name);
 });
 
-/** No answer over HTTP has them. */
+/** Error codes that never appear in an HTTP response. */
 const ELSEWHERE = [
   'KVD_JOB_FAILED',
   'KVD_BAD_FRAME',
@@ -102,7 +100,7 @@ test('ERRORS explains every error, and gives its HTTP status', async (t) => {
   t.same(statuses, Object.fromEntries(wanted));
 });
 
-test('LIMITS has the limits of the code', async (t) => {
+test('LIMITS matches the limits in the code', async (t) => {
   const count = (value: number): string => value.toLocaleString('en');
   const kib = (bytes: number): string =>
     bytes < 2 ** 20 ? `${bytes / 2 ** 10} KiB` : `${bytes / 2 ** 20} MiB`;

@@ -16,7 +16,7 @@ async function parse(argv: readonly string[], env: Env = {}): Promise<KvdOptions
   return parsed.options;
 }
 
-/** Returns the message of an error that exits with 2. */
+/** Expects parsing to fail with exit code 2, and returns the error message. */
 async function refusal(t: Test, argv: readonly string[], env: Env = {}): Promise<string> {
   try {
     await parse(argv, env);
@@ -28,7 +28,7 @@ async function refusal(t: Test, argv: readonly string[], env: Env = {}): Promise
   return t.fail(`accepted ${argv.join(' ')} ${JSON.stringify(env)}`) ? '' : 'accepted';
 }
 
-/** For each option: its text, its value in a configuration file, and what it becomes. */
+/** For each option: its command-line text, its value in a configuration file, and the parsed result. */
 const SAMPLES: Record<
   OptionName,
   { text: string; json: unknown; read: (options: KvdOptions) => unknown; becomes: unknown }
@@ -163,7 +163,7 @@ test('the defaults suit a LAN, and chaos is off', async (t) => {
   });
 });
 
-test('every option works as a flag, as an environment variable and in a file, in this order', async (t) => {
+test('every option works as a flag, as an environment variable and in a file, in this order of precedence', async (t) => {
   const directory = t.testdir({});
   for (const name of OPTION_NAMES) {
     const { text, json, read, becomes } = SAMPLES[name];
@@ -259,7 +259,7 @@ test('~ is the home directory, unless an earlier version created a directory of 
   t.equal(await data(['--data=~/old']), '~/old', 'the data of before is still found');
 });
 
-test('a founding list is parsed strictly', async (t) => {
+test('the list of founding members is parsed strictly', async (t) => {
   const peers = (list: string) => ['--id', '1', '--data', 'd', '--peers', list];
   t.strictSame((await parse(peers(' 2=b:2/witness , 3=c:3,1=[FE80::1]:1'))).peers, [
     { id: 1, address: '[FE80::1]:1', role: 'voter' },
@@ -291,7 +291,7 @@ test('a founding list is parsed strictly', async (t) => {
   for (const [list, why] of refused) t.match(await refusal(t, peers(list)), why, list);
 });
 
-test('a joining replica says where it is reached, and founds nothing', async (t) => {
+test('a joining replica needs a reachable address, and rejects founding options', async (t) => {
   const joins = (...more: readonly string[]) => ['--id', '4', '--data', 'd', '--join', 'a:1,b:2', ...more];
   t.match(await parse(joins('--listen', 'd:4')), {
     peers: null,
@@ -361,7 +361,7 @@ test('the entry of a founding member gives its address and role; --advertise cha
   t.equal((await parse(['--id', '1', '--data', 'd', '--peers', asWitness])).witness, false);
 });
 
-test('names and origins may be given several times', async (t) => {
+test('--allow-host and --allow-origin accept several values and validate them', async (t) => {
   const flags = [
     '--allow-host',
     'a.example',
@@ -401,7 +401,7 @@ test('names and origins may be given several times', async (t) => {
     );
 });
 
-test('errors say what is allowed, and where the wrong value was found', async (t) => {
+test('errors state the allowed values and the source of the invalid one', async (t) => {
   const directory = t.testdir({
     'number.json': '{"tick-ms": "20"}',
     'unknown.json': '{"tickMs": 20}',
@@ -502,7 +502,7 @@ test('a switch without a value is on, and "false" turns it off', async (t) => {
   t.equal((await parse(joins, { KVD_WITNESS: '' })).witness, false, 'an empty variable is none');
 });
 
-test('-f lets acceptors fail, a quarter of the time unless it says how often', async (t) => {
+test('-f injects acceptor failures, at a default rate of 0.25', async (t) => {
   const failing = async (...flags: string[]) => {
     const { failRate, roles } = (await parse([...flags, ...REQUIRED])).chaos;
     return [failRate, ...roles];

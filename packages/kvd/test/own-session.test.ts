@@ -1,4 +1,7 @@
-/** Tests the numbers of changes that come over HTTP without a key, and what happens when there are none. */
+/**
+ * Tests the replica's internal session, which assigns sequence numbers to HTTP writes without an idempotency key, and
+ * the behavior when no session is available.
+ */
 import {
   decodeCommand,
   encodeCommand,
@@ -25,7 +28,7 @@ interface Asked {
   readonly answer: (response: Response) => void;
 }
 
-/** Makes a session. The test answers its requests and moves its clock. */
+/** Creates a session. The test responds to its requests and advances its clock. */
 function numbered() {
   const asked: Asked[] = [];
   const clock = { nowMs: 1_000_000 };
@@ -54,7 +57,7 @@ function numbered() {
   return { asked, clock, put, next, open };
 }
 
-test('concurrent changes share one session, and say which answers may be forgotten', async (t) => {
+test('concurrent writes share one session and carry the lowest unanswered sequence number', async (t) => {
   const { asked, put, next, open } = numbered();
   const puts = [put(), put(), put()];
   await open(7);
@@ -76,7 +79,7 @@ test('concurrent changes share one session, and say which answers may be forgott
   t.equal(asked.length, 0);
 });
 
-test('the remaining time is sent in whole milliseconds', async (t) => {
+test('the remaining timeout is sent as integer milliseconds', async (t) => {
   const { clock, put, next, open } = numbered();
   const done = put(5_000);
   clock.nowMs += 0.75;
@@ -87,7 +90,7 @@ test('the remaining time is sent in whole milliseconds', async (t) => {
   await done;
 });
 
-test('without a leader nothing is done, and each request waits only for its own time', async (t) => {
+test('without a leader nothing is applied, and each request waits only for its own timeout', async (t) => {
   const { clock, put, next, open } = numbered();
   const patient = put(3_000);
   t.match(await put(1), {
@@ -103,7 +106,7 @@ test('without a leader nothing is done, and each request waits only for its own 
   t.same(await patient, DONE);
 });
 
-test('a request whose client hangs up does not wait for a leader, and is not done', async (t) => {
+test('a request whose client disconnects stops waiting for a leader and is not applied', async (t) => {
   const { asked, put, next, open } = numbered();
   const [client, other] = [new Socket(), new Socket()];
   const [abandoned, patient] = [put(60_000, client), put(60_000, other)];
@@ -120,7 +123,7 @@ test('a request whose client hangs up does not wait for a leader, and is not don
   );
 });
 
-test('a refused session gives the reason, and the next change asks again', async (t) => {
+test('a failure to open the session is returned to the caller, and the next write tries again', async (t) => {
   const { put, next, open } = numbered();
   const refused = put();
   (await next()).answer(UNAVAILABLE);
@@ -131,7 +134,7 @@ test('a refused session gives the reason, and the next change asks again', async
   t.same(await done, DONE);
 });
 
-test('a cluster without room for another session takes the change without one', async (t) => {
+test('when the cluster is at its session limit, the write is sent without a session', async (t) => {
   const { put, next } = numbered();
   const done = put();
   (await next()).answer({
@@ -144,7 +147,7 @@ test('a cluster without room for another session takes the change without one', 
   t.same(await done, DONE);
 });
 
-test('requests that never reach the cluster do not keep the session alive: after a long cut it opens another', async (t) => {
+test('requests that never reach the cluster do not keep the session alive: after a long partition a new one is opened', async (t) => {
   const { clock, put, next, open } = numbered();
   const first = put();
   await open(7);
@@ -165,7 +168,7 @@ test('requests that never reach the cluster do not keep the session alive: after
   t.same(await done, DONE);
 });
 
-test('a session that was idle for long, or is held up by one change, is replaced; an expired one means unknown', async (t) => {
+test('a session that was idle for long, or is pinned by one pending write, is replaced; an expired session means an unknown outcome', async (t) => {
   const { clock, put, next, open } = numbered();
   const pinned = put();
   await open(7);
@@ -197,7 +200,7 @@ test('a session that was idle for long, or is held up by one change, is replaced
   t.same(await last, DONE);
 });
 
-test('a request has whole milliseconds, whatever the clock says', async (t) => {
+test('request timeouts are integer milliseconds with the real clock too', async (t) => {
   const asked: number[] = [];
   const session = new OwnSession(async ({ timeoutMs }) => {
     asked.push(timeoutMs);

@@ -1,11 +1,11 @@
-/** Who has to wait for his password to be checked, and who is turned away. */
+/** Tests fair scheduling of password checks: which senders wait, and which are rejected. */
 import { EventEmitter } from 'node:events';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'tap';
 import { networkOf, PasswordQueue, type PasswordClient } from '../src/passwords/password-queue.js';
 import type { Task } from '../src/passwords/password-thread.js';
 
-/** A thread that answers when the test says so. */
+/** A fake worker thread that responds when the test triggers it. */
 class SlowThread extends EventEmitter {
   readonly taken: string[] = [];
   unref(): void {}
@@ -28,7 +28,7 @@ const from = (address: string, connection: object = {}): PasswordClient => ({
   whenGone: () => undefined,
 });
 
-test('whoever sends many passwords waits behind those who send few, and is turned away first', async (t) => {
+test('a sender with many password checks waits behind senders with few, and is rejected first', async (t) => {
   const { queue, thread } = start();
   const greedy = from('10.0.0.1');
   const answers = Array.from({ length: 40 }, (_, i) => queue.check(`greedy ${i}`, null, greedy));
@@ -46,7 +46,7 @@ test('whoever sends many passwords waits behind those who send few, and is turne
   t.match(refused[0], { code: 'KVD_OVERLOADED' });
 });
 
-test('a password is left out when nobody waits for it any more', async (t) => {
+test('a queued password check is skipped when its client has disconnected', async (t) => {
   const { queue, thread } = start();
   const first = queue.check('first', null, from('10.0.0.1'));
   let hangUp = (): void => undefined;
@@ -62,7 +62,7 @@ test('a password is left out when nobody waits for it any more', async (t) => {
   t.same([await first, await last, thread.taken], [true, true, ['first', 'last']]);
 });
 
-test('those who guess, each from a network of his own, keep nobody else from logging in', async (t) => {
+test('password guessing from many different networks does not block a legitimate login', async (t) => {
   const { queue, thread } = start();
   const guess = (i: number): Promise<boolean> =>
     queue.check('wrong', null, from(`2001:db8:0:${i.toString(16)}::${i}`)).catch(() => false);
@@ -77,7 +77,7 @@ test('those who guess, each from a network of his own, keep nobody else from log
   t.equal(await honest, true);
 });
 
-test('an IPv6 address counts as its network', async (t) => {
+test('IPv6 addresses are grouped by their /64 network', async (t) => {
   t.equal(networkOf('10.0.0.1'), '10.0.0.1');
   t.equal(networkOf('::ffff:10.0.0.1'), '::ffff:10.0.0.1');
   t.equal(networkOf('2001:db8:1:2:3:4:5:6'), '2001:db8:1:2');

@@ -1,4 +1,4 @@
-/** What a replica remembers of the last hour, and of what went wrong. */
+/** Tests the statistics that a replica keeps for the last hour, and its record of past problems. */
 import { test } from 'tap';
 import { PastHour } from '../src/live/past-hour.js';
 import { PastProblems, type ProblemSnapshot } from '../src/live/incident-history.js';
@@ -7,7 +7,7 @@ import type { RequestCounts } from '../src/metrics/request-meter.js';
 
 const WELL: ProblemSnapshot = { leader: 1, why: '', silent: [], hasFullDisk: false, hasSlowDisk: false };
 
-test('a replica remembers its requests of an hour, and its disk for longer', async (t) => {
+test('a replica keeps request statistics for one hour, and disk usage for longer', async (t) => {
   const tally = { changes: 0, reads: 0, failed: 0, boundsMs: [1, 10], times: [0, 0, 0] };
   let nowMs = 1_800_000_000_000;
   let freeBytes = 100;
@@ -36,7 +36,7 @@ test('a replica remembers its requests of an hour, and its disk for longer', asy
   t.equal(hour.json.rows.length, 121, 'while its machine slept it did nothing');
 });
 
-test('what went wrong is remembered until its end, and once', async (t) => {
+test('each problem is recorded once, with its start and end', async (t) => {
   const problems = new PastProblems(1, 0);
   problems.look({ ...WELL, leader: 0, silent: [2, 3] }, 1_000);
   problems.look(WELL, 6_000);
@@ -62,7 +62,7 @@ test('what went wrong is remembered until its end, and once', async (t) => {
   t.equal(problems.json.length, 200, 'the oldest are forgotten');
 });
 
-test('whoever asks often costs the other replicas one question', async (t) => {
+test('frequent requests cause only one query to the other replicas', async (t) => {
   let nowMs = 1_800_000_000_000;
   let questions = 0;
   const members = [1, 2].map((id) => ({ id, connected: true }));
@@ -83,7 +83,7 @@ test('whoever asks often costs the other replicas one question', async (t) => {
   t.equal(questions, 2);
 });
 
-test('what a replica has answered outlives it at the others', async (t) => {
+test('the request statistics of a replica remain available at the other replicas after it is gone', async (t) => {
   let [nowMs, changes] = [1_800_000_000_000, 0];
   const members = [1, 2].map((id) => ({ id, connected: true }));
   const hourOf = (

@@ -12,7 +12,7 @@ const REFUSED: Response = {
 };
 const UNKNOWN: Response = { type: 'error', code: 'KVD_OUTCOME_UNKNOWN', message: '', outcome: 'unknown' };
 
-/** A replica that keeps its requests for the test to answer. */
+/** Creates a meter around a fake replica that holds requests until the test responds to them. */
 function meterOf(): { meter: RequestMeter; waiting: { sink: ReplySink; id: number }[]; gone: ReplySink[] } {
   const waiting: { sink: ReplySink; id: number }[] = [];
   const gone: ReplySink[] = [];
@@ -35,7 +35,7 @@ async function counts(meter: RequestMeter): Promise<Record<string, number>> {
   return found;
 }
 
-test('every request is counted once by its result, in any order of the answers', async (t) => {
+test('every request is counted once by its result, regardless of the order of responses', async (t) => {
   const { meter, waiting } = meterOf();
   const answered: number[] = [];
   const sink: ReplySink = { reply: (id) => void answered.push(id) };
@@ -56,7 +56,7 @@ test('every request is counted once by its result, in any order of the answers',
   t.match(await counts(meter), { 'mutate refused': 1, 'history ok': 1 }, 'the last type is no other one');
 });
 
-test('two clients may use the same request ids, and one that leaves is forgotten', async (t) => {
+test('two clients may use the same request ids, and a disconnected client is removed', async (t) => {
   const { meter, waiting, gone } = meterOf();
   const heard: string[] = [];
   const one: ReplySink = { reply: (id) => void heard.push(`one ${id}`) };

@@ -1,8 +1,8 @@
-/** The scrub after a start must not take the time of clients. */
+/** Tests that the scrub after startup yields to client traffic. */
 import { test } from 'tap';
 import { scrubThrottle } from '../src/storage/directory-markers.js';
 
-test('the scrub goes on at once while nobody writes, and pauses when somebody does', async (t) => {
+test('the scrub continues immediately while there are no writes, and pauses when there are', async (t) => {
   const state = { appliedThrough: 7 };
   const pause = scrubThrottle(state);
   let pages = 0;

@@ -1,10 +1,7 @@
 import { test } from 'tap';
 import { Slowness, SlownessMeter } from '../src/metrics/slowness.js';
 
-/**
- * Simulates a replica that writes for `writeMs` and rests for `restMs`, again and again, and is looked at in
- * time.
- */
+/** Simulates a replica that repeatedly writes for `writeMs` and idles for `restMs`, and is sampled on schedule. */
 class Writer {
   nowMs = 0;
   readonly slowness = new Slowness(0);
@@ -31,7 +28,7 @@ class Writer {
   }
 }
 
-test('a slow disk shows within seconds, and is forgotten as fast', (t) => {
+test('a slow disk is detected within seconds, and the estimate recovers as quickly', (t) => {
   const writer = new Writer();
   writer.writeFor(10_000, 1, 9);
   t.ok(writer.read() <= 1, `${writer.read()}`);
@@ -61,7 +58,7 @@ test('the number of writes does not change how slow the disk appears', (t) => {
   t.end();
 });
 
-test('a replica that stops writing is not slow for ever', (t) => {
+test('the slowness estimate decays after a replica stops writing', (t) => {
   const writer = new Writer();
   writer.writeFor(10_000, 100, 10);
   writer.pass(10_000);
@@ -69,7 +66,7 @@ test('a replica that stops writing is not slow for ever', (t) => {
   t.end();
 });
 
-test('a write that hangs shows while it lasts', (t) => {
+test('a hanging write is reported while it is still in progress', (t) => {
   const writer = new Writer();
   writer.writeFor(1_000, 1, 9);
   writer.slowness.writeBegan(writer.nowMs);
@@ -78,7 +75,7 @@ test('a write that hangs shows while it lasts', (t) => {
   t.end();
 });
 
-test('a stall of the event loop shows for a second', (t) => {
+test('an event loop stall is reported for one second', (t) => {
   const writer = new Writer();
   writer.pass(1_000);
   writer.slowness.look(1_170, 20);
@@ -90,7 +87,7 @@ test('a stall of the event loop shows for a second', (t) => {
   t.end();
 });
 
-test('the meter reports a stall, and a write under way', async (t) => {
+test('the meter reports a stall and a write in flight', async (t) => {
   const told: number[] = [];
   const meter = new SlownessMeter((slowMs) => told.push(slowMs));
   const ticker = setInterval(() => meter.look(20), 20);

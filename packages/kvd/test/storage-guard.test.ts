@@ -38,7 +38,7 @@ function watch(full = false): Watched {
   return { guard, replica, clock, happened, disk };
 }
 
-test('on a full disk the reserve is given up, and the log is reopened with back-off until a write works', (t) => {
+test('on a full disk the reserve is released, and the log is reopened with backoff until a write succeeds', (t) => {
   const { guard, replica, clock, happened, disk } = watch();
   t.strictSame(happened.splice(0), ['ensure']);
   replica.recoveryErrors.push(noSpace, noSpace);
@@ -74,7 +74,7 @@ test('on a full disk the reserve is given up, and the log is reopened with back-
   t.end();
 });
 
-test('a log that fails otherwise ends the process, because only a verification can tell what it lost', (t) => {
+test('any other log failure terminates the process, because only a verification can determine what was lost', (t) => {
   for (const error of [broken, new StoreError('damaged', 'bad'), new Error('strange')]) {
     const { guard, replica, clock, happened } = watch();
     guard.onFailure({ kind: 'log', error });
@@ -85,7 +85,7 @@ test('a log that fails otherwise ends the process, because only a verification c
   t.end();
 });
 
-test('a log that is damaged when it is reopened ends the process, too', (t) => {
+test('a log that is found damaged on reopening also terminates the process', (t) => {
   const { guard, replica, clock, happened } = watch();
   replica.recoveryErrors.push(new StoreError('damaged', 'a marker is missing'));
   guard.onFailure({ kind: 'log', error: noSpace });
@@ -94,7 +94,7 @@ test('a log that is damaged when it is reopened ends the process, too', (t) => {
   t.end();
 });
 
-test('a failed state is left to the replica, which may use the room of the reserve', (t) => {
+test('a state store failure is left to the replica, which may use the space of the reserve', (t) => {
   const { guard, clock, happened, replica } = watch();
   guard.onStoreError(broken);
   guard.onFailure({ kind: 'state', error: broken });
@@ -108,7 +108,7 @@ test('a failed state is left to the replica, which may use the room of the reser
   t.end();
 });
 
-test('a reserve that is needed again and again is taken again later and later (a quota does not say what is free)', (t) => {
+test('a reserve that is needed repeatedly is reallocated with exponential backoff (a quota does not reveal the free space)', (t) => {
   const { guard, clock, happened } = watch();
   const waits: number[] = [];
   for (let time = 1; time <= 4; time += 1) {
@@ -125,7 +125,7 @@ test('a reserve that is needed again and again is taken again later and later (a
   t.end();
 });
 
-test('a data directory that was rolled back ends the process', (t) => {
+test('a data directory that was rolled back terminates the process', (t) => {
   const { guard, happened } = watch();
   guard.onFailure({ kind: 'rolled-back' });
   t.match(happened.at(-1), /^give up: the data directory is an older copy/);
@@ -133,7 +133,7 @@ test('a data directory that was rolled back ends the process', (t) => {
   t.end();
 });
 
-test('a reserve without room is tried again later, and a stopped guard does nothing', (t) => {
+test('allocating the reserve is retried when there is no space, and a stopped guard does nothing', (t) => {
   const { guard, clock, happened, disk } = watch(true);
   clock.pass(10_000);
   disk.full = false;
@@ -146,7 +146,7 @@ test('a reserve without room is tried again later, and a stopped guard does noth
   t.end();
 });
 
-test('the room on the disk is told as the last room only while the reserve is used', (t) => {
+test('free disk space is reported as the last remaining bytes only while the reserve is in use', (t) => {
   let hasReserve = true;
   const room = new DiskSpaceMonitor(t.testdir({ file: 'x' }), () => hasReserve);
   const { disk, livesOnReserve } = room.read();
@@ -161,7 +161,7 @@ test('the room on the disk is told as the last room only while the reserve is us
   t.end();
 });
 
-test('a replica that uses its reserve says that its disk is full before a write fails', (t) => {
+test('a replica that is using its reserve reports a full disk before a write fails', (t) => {
   const { guard, replica, clock, disk } = watch();
   disk.freeBytes = 1e6;
   clock.pass(60_000);

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { Ticker } from '../src/ticker.js';
 
-/** Waits for so many firings. Returns for each how long it was meant to wait, and how many ticks came. */
+/** Waits for `wanted` timer firings. Returns the scheduled delay and the number of ticks of each. */
 function firings(
   isQuiet: (firing: number) => boolean,
   wanted: number,
@@ -26,7 +26,7 @@ function firings(
   });
 }
 
-test('it ticks at every interval, or twice at every other one while it is quiet', async (t) => {
+test('the ticker ticks once per interval, or twice every second interval while the replica is quiet', async (t) => {
   t.strictSame(await firings(() => false, 3), [
     [5, 1],
     [5, 1],
@@ -36,14 +36,14 @@ test('it ticks at every interval, or twice at every other one while it is quiet'
   t.strictSame(found, [
     [5, 1],
     [10, 2],
-    // A request has come meanwhile.
+    // A request has arrived in the meantime.
     [10, 1],
     [5, 1],
     [5, 1],
   ]);
 });
 
-test('it does not tick after stop()', async (t) => {
+test('the ticker does not tick after stop()', async (t) => {
   let ticks = 0;
   const replica = { isQuiet: false, tick: () => void (ticks += 1) };
   const ticker = new Ticker(1, replica, []);

@@ -1,4 +1,4 @@
-/** A connection ends with the certificate that its other end has shown. */
+/** Tests that a connection is closed when the certificate its peer presented is no longer valid. */
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import https from 'node:https';
@@ -16,7 +16,7 @@ interface Scene {
   dial(files: CertificateFiles): Promise<TLSSocket>;
 }
 
-/** A replica by itself, with TLS. `ca`: trusted, too. */
+/** Starts a single replica with TLS. Any CA that `flags` adds to the `ca` file is trusted too. */
 async function start(
   t: Test,
   flags: (authority: TestAuthority) => readonly string[] = () => [],
@@ -63,7 +63,7 @@ function statusOf({ authority, port }: Scene, files: CertificateFiles): Promise<
   });
 }
 
-test('a revoked certificate ends its connections, and makes no new ones', async (t) => {
+test('revoking a certificate closes its connections and rejects new ones', async (t) => {
   let file = '';
   const scene = await start(t, (authority) => {
     file = authority.revoke();
@@ -84,7 +84,7 @@ test('a revoked certificate ends its connections, and makes no new ones', async 
   t.equal(await statusOf(scene, scene.client), 401, 'the last good list goes on to count');
 });
 
-test('a CA that is trusted no more ends the connections of its certificates', async (t) => {
+test('removing a CA from the trusted list closes the connections that use its certificates', async (t) => {
   let own = '';
   let client: CertificateFiles | null = null;
   const scene = await start(t, ({ ca }) => {
@@ -102,7 +102,7 @@ test('a CA that is trusted no more ends the connections of its certificates', as
   kept.destroy();
 });
 
-test('a list that is none is said at the start', async (t) => {
+test('an invalid certificate revocation list is reported at startup', async (t) => {
   await t.rejects(
     start(t, ({ ca }) => ['--tls-crl', ca]),
     { message: /--tls-crl: .*ca.pem: / },

@@ -1,4 +1,6 @@
-/** What a certificate proves, and which files a replica takes. test/processes/tls.test.ts has real clusters. */
+/**
+ * Tests certificate validation and which TLS files a replica accepts. test/processes/tls.test.ts uses real clusters.
+ */
 import { X509Certificate } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -26,14 +28,14 @@ function credentialsOf(paths: TlsPaths): ReturnType<typeof parseCredentials> {
   return parseCredentials({ cert: read(paths.cert), key: read(paths.key), ca: read(paths.ca) }, paths);
 }
 
-test('what others hold against a certificate', (t) => {
+test('certificate faults that peers would reject are detected: host, dates, issuer and purpose', (t) => {
   const directory = t.testdir({});
   const authority = new TestAuthority(path.join(directory, 'ours'));
   const foreign = new TestAuthority(path.join(directory, 'theirs'));
   const { ca } = authority;
   const good = authority.issue({ name: 'db1', hosts: ['db1.example', '10.0.0.1', '::1'] });
   const nowMs = Date.now();
-  // Later than any certificate that was made for the call. Making one takes seconds on a busy machine.
+  // The default time is later than any certificate issued for the call. Issuing one takes seconds on a busy machine.
   const kinds = (paths: TlsPaths, host: string, atMs = Date.now() + 1_000): readonly string[] =>
     certificateProblemsOf(credentialsOf(paths), host, atMs).map(({ kind }) => kind);
   for (const host of ['db1.example', 'DB1.example', '10.0.0.1', '::1'])
@@ -50,7 +52,7 @@ test('what others hold against a certificate', (t) => {
   t.end();
 });
 
-test('only a certificate that names the advertised host makes a replica', (t) => {
+test('only a certificate that names the advertised host authenticates a replica', (t) => {
   const authority = authorityIn(t);
   const certificate = (name: string, hosts: readonly string[]): X509Certificate =>
     new X509Certificate(readFileSync(authority.issue({ name, hosts }).cert));
@@ -61,7 +63,7 @@ test('only a certificate that names the advertised host makes a replica', (t) =>
   t.end();
 });
 
-test('files that are of no use end the start, and the error names the option', (t) => {
+test('unusable TLS files abort startup, and the error names the option', (t) => {
   const authority = authorityIn(t);
   const { ca } = authority;
   const one = authority.issue({ name: 'one', hosts: ['h'] });
@@ -84,7 +86,7 @@ test('files that are of no use end the start, and the error names the option', (
   t.end();
 });
 
-test('new files count when they are good, and the old ones stay while they are not', async (t) => {
+test('changed TLS files are reloaded if valid, and the old ones stay in use otherwise', async (t) => {
   const authority = authorityIn(t);
   const wish = { name: 'db1', hosts: ['db1'] };
   const paths = { ca: authority.ca, ...authority.issue(wish) };
@@ -101,7 +103,7 @@ test('new files count when they are good, and the old ones stay while they are n
   const next = async (change: () => void): Promise<{ event: string; reason: unknown } | undefined> => {
     const told = new Promise<void>((resolve) => (wake = resolve));
     change();
-    // The timer of the certificates does not keep this process alive.
+    // The certificate reload timer does not keep this process alive.
     const alive = setInterval(() => undefined, 1_000);
     await told;
     clearInterval(alive);
@@ -129,7 +131,7 @@ test('new files count when they are good, and the old ones stay while they are n
   t.equal(certificates.report().problem, '');
 });
 
-test('errors of TLS in plain words', (t) => {
+test('TLS errors are translated into readable messages', (t) => {
   const said = (code: string, message = '', more: object = {}): string | undefined =>
     whyNoKvd(Object.assign(new Error(message), { code, ...more }));
   t.equal(said('CERT_HAS_EXPIRED'), 'its certificate has expired');

@@ -1,6 +1,6 @@
 /**
- * Tests ten thousand watchers on a real replica over real sockets: no event is lost, doubled, or sent to the
- * wrong one.
+ * Tests ten thousand watchers on a real replica over real sockets: no event is lost, duplicated, or sent to the wrong
+ * watcher.
  */
 import { join } from 'node:path';
 import {
@@ -33,7 +33,8 @@ async function until(what: string, condition: () => boolean): Promise<void> {
 }
 
 /**
- * What a client was told, as `key@revision`, and whether the messages of each watch form an unbroken chain.
+ * Records the events that a client receives, as `key@revision`, and checks that the messages of each watch form an
+ * unbroken chain.
  */
 class Client {
   readonly created = new Map<number, number>();

@@ -1,4 +1,4 @@
-/** How much a cursor fetches, and that an error loses nothing. */
+/** Tests how many entries a cursor fetches, and that no entry is lost after an error. */
 import type { Entry } from '@kvd/client';
 import t from 'tap';
 import { Cursor, type CursorOptions } from '../src/cursor.js';
@@ -54,7 +54,7 @@ t.test('a cursor fetches a few entries first and then many, always at its revisi
   ]);
 });
 
-t.test('taking everything at once is one scan, and the limit holds over seeks', async (t) => {
+t.test('taking all entries at once needs one scan, and the limit applies across seeks', async (t) => {
   const remote = new FakeRemote();
   t.same(await keysOf(cursorOf(remote).take(Number.POSITIVE_INFINITY)), KEYS);
   t.equal(remote.scans.length, 1);
@@ -66,7 +66,7 @@ t.test('taking everything at once is one scan, and the limit holds over seeks', 
   t.same(await keysOf(cursor.take(1)), []);
 });
 
-t.test('after an error the cursor goes on without a gap or a repetition', async (t) => {
+t.test('after an error the cursor resumes without gaps or duplicates', async (t) => {
   for (const reverse of [false, true]) {
     const remote = new FakeRemote();
     const cursor = cursorOf(remote, { reverse });

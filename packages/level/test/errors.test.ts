@@ -1,4 +1,4 @@
-/** Which errors users of Level see. */
+/** Tests how client errors are mapped to the errors that Level users see. */
 import { ERRORS, type ErrorCode, KvdError } from '@kvd/client';
 import t from 'tap';
 import { KvdLevel } from '../src/database.js';
@@ -9,7 +9,7 @@ function codeOf(error: unknown, signal?: AbortSignal): string {
   return mapped instanceof LevelError ? mapped.code : 'none';
 }
 
-t.test("the code says what to do, the cause is the client's error", async (t) => {
+t.test('each client error maps to a Level error code, with the client error as its cause', async (t) => {
   const codes = Object.fromEntries(
     (Object.keys(ERRORS) as ErrorCode[]).map((code) => [code, codeOf(new KvdError(code, 'x'))]),
   );
@@ -27,12 +27,12 @@ t.test("the code says what to do, the cause is the client's error", async (t) =>
   t.match(toLevelError(cause), { name: 'LevelError', message: 'not answered', cause });
 });
 
-t.test('a write that may have been done never fails as "nothing was done"', async (t) => {
+t.test('a write that may have been applied always fails with LEVEL_OUTCOME_UNKNOWN', async (t) => {
   for (const code of Object.keys(ERRORS) as ErrorCode[])
     t.equal(codeOf(new KvdError(code, 'x', 'unknown')), 'LEVEL_OUTCOME_UNKNOWN', code);
 });
 
-t.test('an aborted read is an AbortError; a bug stays as it is', async (t) => {
+t.test('an aborted read is an AbortError; a programming error is passed through unchanged', async (t) => {
   const controller = new AbortController();
   const closed = new KvdError('KVD_CLOSED', 'aborted');
   t.equal(codeOf(closed, controller.signal), 'LEVEL_DATABASE_NOT_OPEN');

@@ -1,5 +1,6 @@
 /**
- * How keys and ranges of a database map to those of the cluster, compared with the meaning of Level's bounds.
+ * Tests how the keys and ranges of a Level database map to those of the cluster, against the semantics of Level's
+ * bounds.
  */
 import fc from 'fast-check';
 import t from 'tap';
@@ -33,23 +34,26 @@ function means(
   return above && (lte ? Buffer.compare(key, lte) <= 0 : lt ? Buffer.compare(key, lt) < 0 : true);
 }
 
-t.test('a key is in a range exactly when the options say so, however long the bounds are', async (t) => {
-  const property = fc.property(prefixes, bounds, piece, (prefix, given, key) => {
-    fc.pre(possible(prefix, key));
-    const space = new Keyspace(prefix);
-    const range = space.range(given);
-    const found = isIn(range, space.key(key));
-    if (found !== means(key, given)) return false;
-    return (
-      !(found && isEmpty(range)) &&
-      [range.from, range.to ?? range.from].every((b) => b.length <= KEY_BYTES_MAX)
-    );
-  });
-  fc.assert(property, { numRuns: 20_000 });
-  t.pass('20,000 cases');
-});
+t.test(
+  'a key is in a range exactly when it satisfies the range options, however long the bounds are',
+  async (t) => {
+    const property = fc.property(prefixes, bounds, piece, (prefix, given, key) => {
+      fc.pre(possible(prefix, key));
+      const space = new Keyspace(prefix);
+      const range = space.range(given);
+      const found = isIn(range, space.key(key));
+      if (found !== means(key, given)) return false;
+      return (
+        !(found && isEmpty(range)) &&
+        [range.from, range.to ?? range.from].every((b) => b.length <= KEY_BYTES_MAX)
+      );
+    });
+    fc.assert(property, { numRuns: 20_000 });
+    t.pass('20,000 cases');
+  },
+);
 
-t.test('the rest of a range from a bound on, and after a key, in both directions', async (t) => {
+t.test('a range can be narrowed to start at a bound or after a key, in both directions', async (t) => {
   const property = fc.property(prefixes, piece, piece, fc.boolean(), (prefix, a, b, reverse) => {
     fc.pre(possible(prefix, b));
     const space = new Keyspace(prefix);
@@ -73,14 +77,14 @@ t.test('a database sees the keys with its prefix and no others', async (t) => {
   t.equal(new Keyspace(key('\xff\xff')).range({}).to, null, 'nothing is above it');
 });
 
-t.test('a prefix stays the same when its array is changed', async (t) => {
+t.test('a prefix is copied, so later changes to its array have no effect', async (t) => {
   const prefix = Buffer.from('a/');
   const space = new Keyspace(prefix);
   prefix.write('zz');
   t.equal(text(space.key('k')), 'a/k');
 });
 
-t.test('an impossible key is refused, and the cause says why', async (t) => {
+t.test('an invalid key is rejected, with the reason as the cause', async (t) => {
   const code = 'LEVEL_INVALID_KEY';
   const none = new Keyspace(Buffer.from(''));
   t.throws(() => none.key(''), { code, cause: { code: 'KVD_BAD_REQUEST' } });

@@ -1,9 +1,9 @@
-/** Which operations wait for which. The test settles their promises. */
+/** Tests the ordering between reads and writes. The test settles their promises manually. */
 import { EventEmitter } from 'node:events';
 import t from 'tap';
 import { OperationOrder } from '../src/operation-order.js';
 
-/** An operation that ends when the test says so, and logs when it begins. */
+/** An operation that logs when it starts, and completes when the test triggers it. */
 function operation(log: string[], name: string) {
   const outcome = new EventEmitter();
   const run = (): Promise<string> => {
@@ -16,7 +16,7 @@ function operation(log: string[], name: string) {
   return { run, end: () => outcome.emit('end'), fail: () => outcome.emit('fail') };
 }
 
-/** Resolves when all operations that can go on have done so. */
+/** Resolves once all runnable operations have advanced. */
 const turn = () => new Promise<void>((resolve) => setImmediate(resolve));
 
 t.test('a write waits for earlier reads and not for later ones', async (t) => {
@@ -51,7 +51,7 @@ t.test('without earlier reads a write begins at once, and a read always does', a
   await Promise.all([writing, reading]);
 });
 
-t.test('a read that fails releases the writes, and the order of answers does not matter', async (t) => {
+t.test('a failed read unblocks the writes, and the order of responses does not matter', async (t) => {
   const order = new OperationOrder();
   const log: string[] = [];
   const [r1, w1, r2, w2] = ['r1', 'w1', 'r2', 'w2'].map((name) => operation(log, name));

@@ -1,4 +1,4 @@
-/** The acceptor alone: what it promises, accepts, reports and refuses. (S1, S2, S3, S11) */
+/** Tests the acceptor in isolation: what it promises, accepts, reports and rejects. (S1, S2, S3, S11) */
 import { test } from 'tap';
 import { Acceptor } from '../src/acceptor.js';
 import { ConfigurationHistory } from '../src/configuration.js';
@@ -38,7 +38,7 @@ function promiseIn(out: Outbox): Extract<Message, { type: 'promise' }> {
   return promise;
 }
 
-test('an acceptor that promised 3.1 refuses a prepare and an accept of 2.9, and names 3.1', async (t) => {
+test('an acceptor that promised 3.1 rejects a prepare and an accept of 2.9 with a nack that carries 3.1', async (t) => {
   const { acceptor, out } = acceptorWith(member(2, IDS, { promised: ballot(3, 1) }));
   acceptor.onPrepare(9, { type: 'prepare', ballot: ballot(2, 9), fromSlot: 2 });
   acceptor.onAccept(...accept(2, 2, 9, 'a'));
@@ -47,7 +47,7 @@ test('an acceptor that promised 3.1 refuses a prepare and an accept of 2.9, and 
   t.equal(out.takePersist(), null);
 });
 
-test('it promises a higher ballot, and answers the same ballot again in the same way', async (t) => {
+test('an acceptor promises a higher ballot, and responds identically to a repeated prepare', async (t) => {
   const { acceptor, out } = acceptorWith(member(2, IDS, { promised: ballot(3, 1) }));
   acceptor.onPrepare(3, { type: 'prepare', ballot: ballot(3, 3), fromSlot: 2 });
   t.same(out.takePersist()?.promised, ballot(3, 3), 'written first');
@@ -76,7 +76,7 @@ test('accepting raises the promise in the same write', async (t) => {
   t.same(out.afterPersist, [{ to: [1], message: { type: 'accepted', ballot: ballot(4, 1), slots: [2] } }]);
 });
 
-test('a higher ballot replaces an accepted entry; the same accept twice is written once and answered twice', async (t) => {
+test('a higher ballot replaces an accepted entry; a duplicate accept is written once and acknowledged twice', async (t) => {
   const { acceptor, out } = acceptorWith();
   acceptor.onAccept(...accept(2, 1, 1, 'a'));
   acceptor.onAccept(...accept(2, 2, 3, 'b'));
@@ -91,7 +91,7 @@ test('a higher ballot replaces an accepted entry; the same accept twice is writt
   );
 });
 
-test('a replica without a vote stores values and answers nothing', async (t) => {
+test('a non-voting replica stores values but does not acknowledge them', async (t) => {
   const { acceptor, out } = acceptorWith();
   const [from, message] = accept(2, 1, 1, 'a');
   acceptor.onAccept(from, message, false);
@@ -120,7 +120,7 @@ test('a promise reports the entries above the chosen slots, from the requested s
   );
 });
 
-test('a long promise comes in pages; a page holds at least one entry', async (t) => {
+test('a large promise is paginated; each page holds at least one entry', async (t) => {
   const large = 'x'.repeat(700_000);
   const accepted = [2, 3, 5].map((slot) => at(slot, ballot(1, 1), large));
   const { acceptor, out } = acceptorWith(member(2, IDS, { accepted, promised: ballot(1, 1) }));
@@ -136,14 +136,14 @@ test('a long promise comes in pages; a page holds at least one entry', async (t)
   t.same(pages, [2, 3, null]);
 });
 
-test('in a slot that is known to be chosen it stores nothing and has the chosen value sent', async (t) => {
+test('for a slot known to be chosen, an acceptor stores nothing and has the chosen value sent to the proposer', async (t) => {
   const { acceptor, out } = acceptorWith(member(2, IDS, { chosenThrough: 5 }));
   acceptor.onAccept(...accept(4, 9, 3, 'late'));
   t.same(out.fetches, [{ to: 3, fromSlot: 4, throughSlot: 4 }]);
   t.equal(out.takePersist(), null);
 });
 
-test('it accepts at most alpha slots past the chosen ones, and before the founding only in slot 1', async (t) => {
+test('an acceptor accepts at most alpha slots past the chosen ones, and only slot 1 before the cluster is founded', async (t) => {
   const { acceptor } = acceptorWith(member(2, IDS, { chosenThrough: 5, alpha: 3 }));
   acceptor.onAccept(...accept(8, 1, 1, 'a'));
   acceptor.onAccept(...accept(9, 1, 1, 'b'));
@@ -156,7 +156,7 @@ test('it accepts at most alpha slots past the chosen ones, and before the foundi
   t.equal(fresh.acceptedAt(2), undefined);
 });
 
-test('it forgets chosen entries and keeps those above', async (t) => {
+test('an acceptor discards chosen entries and keeps later ones', async (t) => {
   const accepted = [2, 3, 4].map((slot) => at(slot, ballot(1, 1), 'v'));
   const { acceptor } = acceptorWith(member(2, IDS, { accepted, promised: ballot(1, 1) }));
   acceptor.onChosenThrough(3);

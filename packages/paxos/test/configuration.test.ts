@@ -1,4 +1,4 @@
-/** Quorums, who counts in them, and which configuration governs a slot. (S5, S9, S11) */
+/** Tests quorums, whose votes count toward them, and which configuration governs a slot. (S5, S9, S11) */
 import { test } from 'tap';
 import {
   ConfigurationHistory,
@@ -19,11 +19,11 @@ function votesOf(...ids: readonly ReplicaId[]): Votes {
   return new Map(ids.map((id) => [id, incarnation(id)]));
 }
 
-test('a majority of 1 to 9 voters is more than half, also of an even number', async (t) => {
+test('a majority of 1 to 9 voters is more than half, including for even sizes', async (t) => {
   t.same([1, 2, 3, 4, 5, 6, 7, 8, 9].map(majorityOf), [1, 2, 2, 3, 3, 4, 4, 5, 5]);
 });
 
-test('every two quorums of 1 to 9 voters share a member, and one vote fewer is no quorum', async (t) => {
+test('any two quorums of 1 to 9 voters intersect, and one vote fewer is not a quorum', async (t) => {
   for (let size = 1; size <= 9; size++) {
     const ids = Array.from({ length: size }, (_, i) => i + 1);
     const on = configuration(ids);
@@ -35,7 +35,7 @@ test('every two quorums of 1 to 9 voters share a member, and one vote fewer is n
   }
 });
 
-test('with a given accept quorum, the prepare quorum is as large as it must be to share a member with it', async (t) => {
+test('for a given accept quorum, the prepare quorum is the smallest that intersects it', async (t) => {
   for (let size = 1; size <= 9; size++) {
     for (let acceptQuorum = 1; acceptQuorum <= size; acceptQuorum++) {
       const on = configuration(
@@ -47,7 +47,7 @@ test('with a given accept quorum, the prepare quorum is as large as it must be t
   }
 });
 
-test('S5: a vote of an unnamed incarnation, of a stranger or of a learner does not count', async (t) => {
+test('S5: a vote from an unlisted incarnation, a non-member or a learner does not count', async (t) => {
   const on = configuration([1, 2, 3, 4], { roles: { 4: 'learner' } });
   const votes = new Map([
     [1, incarnation(1)],
@@ -73,7 +73,7 @@ function historyOf(...slots: readonly Slot[]): ConfigurationHistory {
   return new ConfigurationHistory(list);
 }
 
-test('S11: a configuration governs the slots from alpha after its own on', async (t) => {
+test('S11: a configuration takes effect alpha slots after its own slot', async (t) => {
   const history = historyOf(1, 7, 9);
   const governing = (slot: Slot): unknown => history.at(slot)?.members[0]?.replicaId;
   t.same([2, 4, 5, 10].map(governing), [1, 1, 1, 1]);
@@ -94,7 +94,7 @@ test('S11: a configuration that does not replace the latest one is a no-op', asy
   t.throws(() => history.add(9, configuration([4], { replaces: 9 })), { message: /^S11 broken/ });
 });
 
-test('S9: a cut keeps the configuration of the next slot and those of the alpha slots before it', async (t) => {
+test('S9: log truncation keeps the configuration of the next slot and those of the alpha slots before it', async (t) => {
   const list = historyOf(1, 7, 9).all;
   const kept = (through: Slot): Slot[] => trimConfigurations(list, through).map(({ slot }) => slot);
   t.same(kept(9), [1, 7, 9], 'slot 10 is governed by slot 1');
@@ -113,7 +113,7 @@ test('a snapshot replaces the known configurations, except later ones', async (t
   );
 });
 
-test('who may vote from a slot on, and who is named at all', async (t) => {
+test('the history reports which replicas may vote from a given slot on, and which are members of any configuration', async (t) => {
   const history = historyOf(1, 7);
   t.ok(history.isVoterFrom(10, identity(1)));
   t.notOk(history.isVoterFrom(11, identity(1)), 'replaced in slot 7');
@@ -137,7 +137,7 @@ test('values are equal if their contents are', async (t) => {
   t.notOk(sameValue(configurationValue([1, 2]), configurationValue([1, 2], { replaces: 4 })));
 });
 
-test('configurations that differ in anything are not equal', async (t) => {
+test('configurations that differ in any field are not equal', async (t) => {
   const learner = {
     ...identity(2),
     role: 'learner',
@@ -164,7 +164,7 @@ test('configurations that differ in anything are not equal', async (t) => {
   t.notOk(sameConfiguration(on, { ...on, clusterId: 'another' }), 'clusterId');
 });
 
-test('S9: configurations dropped for a cut that never reached the disk are taken back, without a gap', async (t) => {
+test('S9: configurations dropped for a truncation that never reached the disk are restored, without a gap', async (t) => {
   const at = (slot: Slot, replaces: Slot): ConfigurationAt => ({
     slot,
     configuration: { ...configuration([1, 2, 3]), replaces },

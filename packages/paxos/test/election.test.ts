@@ -1,4 +1,7 @@
-/** When to campaign, and which candidates to let pass: liveness only. */
+/**
+ * Tests when a replica campaigns and which candidates' probes (Raft: pre-vote) it grants. These rules affect liveness
+ * only.
+ */
 import { test } from 'tap';
 import { Election } from '../src/election.js';
 import { Cluster } from './support/cluster.js';
@@ -16,18 +19,18 @@ function ticksToCampaign(election: Election, max = 1000): number {
   return max;
 }
 
-test('a follower campaigns after an election time-out and a random time', async (t) => {
+test('a follower campaigns after the election timeout plus random jitter', async (t) => {
   t.equal(ticksToCampaign(electionWith(0)), 10);
   t.equal(ticksToCampaign(electionWith(0.5)), 15);
 });
 
-test('that random time doubles with every attempt, up to a bound', async (t) => {
+test('the election jitter doubles with every attempt, up to a limit', async (t) => {
   const election = electionWith(0.999);
   const waits = Array.from({ length: 7 }, () => ticksToCampaign(election));
   t.same(waits, [20, 20, 30, 50, 90, 90, 90]);
 });
 
-test('hearing a leader resets the time-out and the number of attempts', async (t) => {
+test('hearing from a leader resets the timeout and the attempt count', async (t) => {
   const election = electionWith(0);
   for (let i = 0; i < 9; i++) t.notOk(election.tick());
   election.heardLeader(ballot(1, 1));
@@ -35,7 +38,7 @@ test('hearing a leader resets the time-out and the number of attempts', async (t
   t.equal(ticksToCampaign(election), 10);
 });
 
-test('while a leader is heard, probes of others are refused, but never its own', async (t) => {
+test('while a leader is alive, probes from other replicas are rejected, but those of the leader are granted', async (t) => {
   const election = electionWith(0.9);
   t.ok(election.grants(3), 'nobody leads');
   election.heardLeader(ballot(1, 1));
@@ -48,7 +51,7 @@ test('while a leader is heard, probes of others are refused, but never its own',
   t.equal(election.leader, 0);
 });
 
-test('the end of the connection to the leader brings the next attempt forward', async (t) => {
+test('losing the connection to the leader triggers an earlier campaign', async (t) => {
   const election = electionWith(0);
   election.heardLeader(ballot(1, 1));
   election.disconnected(3);
@@ -58,14 +61,14 @@ test('the end of the connection to the leader brings the next attempt forward', 
   t.equal(ticksToCampaign(election), 1);
 });
 
-test('the short wait after an attempt does not disturb a leader that is heard meanwhile', async (t) => {
+test('the short retry delay after a failed attempt does not disrupt a leader that appears in the meantime', async (t) => {
   const election = electionWith(0);
   election.retreat();
   election.heardLeader(ballot(1, 1));
   t.equal(ticksToCampaign(election), 10);
 });
 
-test('a loser tries again soon, and later each time', async (t) => {
+test('a losing candidate retries soon, with increasing backoff', async (t) => {
   const election = electionWith(0.999);
   const waits = Array.from({ length: 6 }, () => {
     election.retreat();
@@ -75,7 +78,7 @@ test('a loser tries again soon, and later each time', async (t) => {
   t.ok((waits.at(-1) ?? 0) > (waits[0] ?? 0));
 });
 
-test('a candidate that was promised gets the time that a leader would have', async (t) => {
+test('promising a candidate restarts the election timeout, as hearing from a leader does', async (t) => {
   const election = electionWith(0);
   election.heardLeader(ballot(1, 1));
   for (let i = 0; i < 9; i++) t.notOk(election.tick());
@@ -84,7 +87,7 @@ test('a candidate that was promised gets the time that a leader would have', asy
   t.equal(ticksToCampaign(election), 10);
 });
 
-test('a leader that asks for a missing promise stays the leader', async (t) => {
+test('a leader that requests a missing promise is still recognized as the leader', async (t) => {
   const election = electionWith(0);
   election.heardLeader(ballot(2, 3));
   election.heardCandidate(ballot(2, 3));
@@ -92,7 +95,7 @@ test('a leader that asks for a missing promise stays the leader', async (t) => {
   t.notOk(election.grants(1));
 });
 
-test('a candidate that asks for page after page is not disturbed, but not for ever', async (t) => {
+test('a candidate that keeps requesting promise pages is not disrupted, up to a time limit', async (t) => {
   const election = electionWith(0);
   let ticks = 0;
   do {
@@ -102,7 +105,7 @@ test('a candidate that asks for page after page is not disturbed, but not for ev
   t.ok(ticks > 100 && ticks < 10_000, `${ticks} ticks`);
 });
 
-// The same rules with whole replicas
+// The same rules, tested with complete replicas.
 
 test('a replica that promised a candidate does not depose it while it learns what was accepted', async (t) => {
   const cluster = new Cluster(3, { seed: 5 });
@@ -122,7 +125,7 @@ test('a replica that promised a candidate does not depose it while it learns wha
   }
 });
 
-test('a former leader that sends long messages now and then is given up in bounded time', async (t) => {
+test('a former leader that occasionally sends large messages is replaced in bounded time', async (t) => {
   const cluster = new Cluster(3, { seed: 5 });
   const leader = cluster.elect();
   const [other = 0, third = 0] = cluster.ids.filter((id) => id !== leader);
@@ -136,7 +139,7 @@ test('a former leader that sends long messages now and then is given up in bound
   t.ok(ticks < 300, `${ticks} ticks, where an election time-out is 10`);
 });
 
-test('a replica that comes back from a partition does not disturb the others', async (t) => {
+test('a replica that rejoins after a partition does not disrupt the leader', async (t) => {
   const cluster = new Cluster(5);
   const leader = cluster.elect();
   const { promised } = cluster.at(leader).disk;
@@ -149,14 +152,14 @@ test('a replica that comes back from a partition does not disturb the others', a
   t.same(cluster.at(leader).disk.promised, promised, 'no new ballot was used');
 });
 
-test('a leader that is cut off stops leading, and the others elect another', async (t) => {
+test('a partitioned leader steps down, and the others elect a new one', async (t) => {
   const cluster = new Cluster(5);
   const leader = cluster.elect();
   cluster.partition([leader]);
   t.ok(cluster.runUntil(() => cluster.leaders.length === 1 && !cluster.leaders.includes(leader), 60));
 });
 
-test('links that work one way only block nobody', async (t) => {
+test('one-way links do not prevent the election of a stable leader', async (t) => {
   for (const direction of ['deaf', 'mute']) {
     const cluster = new Cluster(3, { seed: 7 });
     const leader = cluster.elect();
@@ -182,7 +185,7 @@ test('of two replicas that prepare at once, one becomes the leader', async (t) =
   }
 });
 
-test('a leader that crashed is replaced within a few election time-outs', async (t) => {
+test('a crashed leader is replaced within a few election timeouts', async (t) => {
   for (let seed = 1; seed <= 30; seed++) {
     const cluster = new Cluster(3, { seed });
     const leader = cluster.elect();
@@ -193,7 +196,7 @@ test('a leader that crashed is replaced within a few election time-outs', async 
   }
 });
 
-test('a lost probe is sent again while the attempt lasts', async (t) => {
+test('a lost probe is retransmitted during the attempt', async (t) => {
   const cluster = new Cluster(3, { seed: 3 });
   const leader = cluster.elect();
   cluster.crash(leader);

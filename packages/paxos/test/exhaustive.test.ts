@@ -1,11 +1,11 @@
 /**
- * Tries every order of events within a small scope, on the real acceptor, learner, outbox, promises and
- * quorum code: no two values may be chosen in a slot. To show that the search can fail, each of S1 to S5 is
- * broken once by a replaced part, and the search has to find two values.
+ * Model checking: explores every order of events within a small scope, using the real acceptor, learner, outbox,
+ * promise set and quorum code, and checks that no two values are chosen in a slot. To show that the search can fail,
+ * each of S1 to S5 is broken by substituting a faulty component, and the search must then find two chosen values.
  *
- * support/small-scope.ts says what is real and what the bounds are. KVD_TRACE=1 prints the shortest
- * counterexample for each broken rule. KVD_EXHAUSTIVE=1 also searches a scope that takes minutes (two slots
- * together with learning).
+ * support/small-scope.ts describes which components are real and what the bounds are. KVD_TRACE=1 prints the shortest
+ * counterexample for each broken rule. KVD_EXHAUSTIVE=1 also searches a scope that takes minutes (two slots together
+ * with learning).
  */
 import { test } from 'tap';
 import { Acceptor } from '../src/acceptor.js';
@@ -43,9 +43,9 @@ for (const [scope, bounds] of process.env.KVD_EXHAUSTIVE === '1' ? [...SCOPES, .
   });
 }
 
-// Parts with one rule broken
+// Components that each break one rule
 
-/** Accepts at any ballot, whatever it promised. */
+/** Accepts at any ballot, regardless of its promise. */
 class AcceptorThatAcceptsBelow extends Acceptor {
   override onAccept(from: ReplicaId, accept: Accept, votes: boolean): void {
     if (compareBallots(accept.ballot, this.promised) < 0) this.promised = accept.ballot;
@@ -80,14 +80,14 @@ class PromisesWithoutChosen extends PromiseSet {
   }
 }
 
-/** Takes whatever it accepted in a slot for the chosen value. */
+/** Treats any value it accepted in a slot as the chosen value. */
 class LearnerByNumber extends Learner {
   override onLeaderSays(leader: ReplicaId, said: Ballot, chosenThrough: Slot): void {
     for (const accepted of [ballot(1, 1), said]) super.onLeaderSays(leader, accepted, chosenThrough);
   }
 }
 
-/** Counts replicas by number, whatever disk they have. */
+/** Counts votes by replica id, ignoring the incarnation. */
 function byReplica(configuration: Configuration, ids: Iterable<ReplicaId>): boolean {
   return new Set(ids).size * 2 > votersOf(configuration).length;
 }

@@ -1,21 +1,23 @@
-/** A leader at work: what it may claim, which reads it may answer, and when it has to stop. */
+/**
+ * Tests an active leader: which slots it may report as chosen, which reads it may confirm, and when it must step down.
+ */
 import { test } from 'tap';
 import { Cluster } from './support/cluster.js';
 import { batch, configuration, configurationValue, identity, member, NOOP } from './support/literals.js';
 
-/** All replicas are members and know slot 1. */
+/** Creates a cluster in which all replicas are members and have learned slot 1. */
 function founded(size: number, alpha = 8): Cluster {
   const ids = Array.from({ length: size }, (_, i) => i + 1);
   return new Cluster(size, { alpha, disks: ids.map((id) => member(id, ids, { alpha })) });
 }
 
-/** Replica `id` prepares and leads. Only the replicas in `among` hear it. */
+/** Makes replica `id` campaign and become leader. Only the replicas in `among` receive its messages. */
 function lead(cluster: Cluster, id: number, among: readonly number[]): void {
   cluster.step(id, { type: 'campaign' });
   settle(cluster, among);
 }
 
-/** Messages among these replicas arrive and their writes end. All other messages are lost. */
+/** Delivers the messages among these replicas and completes their writes. All other messages are dropped. */
 function settle(cluster: Cluster, among: readonly number[]): void {
   const inside = ({ from, to }: { from: { replicaId: number }; to: number }): boolean =>
     among.includes(from.replicaId) && among.includes(to);
@@ -27,7 +29,7 @@ function settle(cluster: Cluster, among: readonly number[]): void {
   cluster.drop(() => true);
 }
 
-test('a leader that learns another value in a slot of its own stops, and claims nothing there', async (t) => {
+test('a leader that learns a different value in a slot it proposed in steps down, and does not report its own value as chosen', async (t) => {
   const cluster = founded(5);
   lead(cluster, 1, [1, 2, 3, 4, 5]);
   t.equal(cluster.propose(1, batch('lost')), 3);
@@ -45,7 +47,7 @@ test('a leader that learns another value in a slot of its own stops, and claims 
   t.equal(cluster.at(5).applied, 2, 'replica 5 holds the losing value and does not apply it');
 });
 
-test('a leader that learns its own value from a peer goes on', async (t) => {
+test('a leader that learns its own value from a peer remains the leader', async (t) => {
   const cluster = founded(3);
   lead(cluster, 1, [1, 2, 3]);
   cluster.propose(1, batch('a'));
@@ -56,8 +58,8 @@ test('a leader that learns its own value from a peer goes on', async (t) => {
   t.ok(cluster.node(1).isLeading);
 });
 
-test('S7: members of a later configuration than that of its slot do not confirm a read', async (t) => {
-  // Slot 3 changes the members from 1, 2, 3 to 1, 4, 5. With alpha 1, that counts from slot 4 on.
+test('S7: members of a configuration later than that of the read slot do not confirm the read', async (t) => {
+  // Slot 3 changes the members from 1, 2, 3 to 1, 4, 5. With alpha 1, the change takes effect at slot 4.
   const ids = [1, 2, 3];
   const others = {
     chosenThrough: 1,
@@ -91,7 +93,7 @@ test('S7: members of a later configuration than that of its slot do not confirm 
   );
 });
 
-test('S7: a read waits for the promises of the configuration that votes next', async (t) => {
+test('S7: a read waits for promises from the configuration that governs the next slot', async (t) => {
   // Slot 2 changes the members to 1, 4, 5 from slot 5 on. Slot 5 is chosen there before replica 1 leads.
   const first = { slot: 1, configuration: configuration([1, 2, 3], { alpha: 3 }) };
   const moved = { slot: 2, configuration: configuration([1, 4, 5], { alpha: 3, replaces: 1 }) };
@@ -160,7 +162,7 @@ test('S11: a leader proposes no-ops until the new configuration is in force', as
   );
 });
 
-test('a lost accept is sent again, one that is still on its way is not', async (t) => {
+test('a lost accept is retransmitted, but one that is still in flight is not', async (t) => {
   const cluster = founded(3);
   lead(cluster, 1, [1, 2, 3]);
   cluster.propose(1, batch('a'));
@@ -169,7 +171,7 @@ test('a lost accept is sent again, one that is still on its way is not', async (
   t.strictSame(accepts(), [2, 3]);
   const isAcceptTo = (id: number) => (packet: { to: number; cargo: { type: string } }) =>
     packet.to === id && packet.cargo.type === 'accept';
-  // The accept to replica 2 is lost. To 3, everything waits behind a long message.
+  // The accept to replica 2 is lost. Everything sent to replica 3 is queued behind a large message.
   cluster.drop(isAcceptTo(2));
   for (let i = 0; i < 5; i++) {
     cluster.tick(1, 2);
@@ -185,7 +187,7 @@ test('a lost accept is sent again, one that is still on its way is not', async (
   t.equal(cluster.at(1).applied, 3, 'replica 2 has it after all');
 });
 
-test('a lost promise is asked for again, one that is late is not', async (t) => {
+test('a lost promise is requested again, but a delayed one is not', async (t) => {
   const cluster = founded(3);
   lead(cluster, 1, [1, 2]);
   const prepares = (): number =>
@@ -203,11 +205,11 @@ test('a lost promise is asked for again, one that is late is not', async (t) => 
   t.equal(prepares(), 1, 'it has answered a later heartbeat');
 });
 
-test('a leader that hears only the beginnings of messages stops after a while', async (t) => {
+test('a leader that receives only partial messages eventually steps down', async (t) => {
   const cluster = founded(3);
   lead(cluster, 1, [1, 2]);
   cluster.crash(3);
-  // The acceptor of replica 2 is killed, but its clients send long values.
+  // The acceptor of replica 2 is killed, but its clients keep sending large values.
   cluster.killRole(2, 'acceptor');
   let ticks = 0;
   for (; cluster.node(1).isLeading && ticks < 2_000; ticks++) {
@@ -217,7 +219,7 @@ test('a leader that hears only the beginnings of messages stops after a while', 
   t.ok(ticks > 200 && ticks < 300, `${ticks} ticks`);
 });
 
-test('a member that is receiving a long message from the leader does not campaign, and counts as heard', async (t) => {
+test('a member that is receiving a large message from the leader does not campaign, and counts as alive', async (t) => {
   const cluster = founded(3);
   lead(cluster, 1, [1, 2]);
   cluster.crash(3);
@@ -229,7 +231,7 @@ test('a member that is receiving a long message from the leader does not campaig
   }
   t.ok(cluster.node(1).isLeading);
   t.match(cluster.node(2).status(), { phase: 'idle', leader: 1 });
-  // Nothing arrives any more, not even the rest of what had begun.
+  // Nothing arrives anymore, not even the rest of the partial message.
   cluster.drop(() => true);
   cluster.tick(1, 30);
   cluster.tick(2, 30);
@@ -237,10 +239,10 @@ test('a member that is receiving a long message from the leader does not campaig
   t.not(cluster.node(2).status().phase, 'idle');
 });
 
-test('a leader outlasts a stall in which nobody answers, but not two election time-outs', (t) => {
+test('a leader survives a period without responses, but steps down after two election timeouts', (t) => {
   const cluster = founded(3);
   lead(cluster, 1, [1, 2, 3]);
-  // An election time-out has ten ticks.
+  // The election timeout is ten ticks.
   cluster.tick(1, 20);
   t.ok(cluster.node(1).isLeading);
   cluster.tick(1, 2);

@@ -1,4 +1,4 @@
-/** Which configuration may follow which, and what each survives. */
+/** Tests which configuration changes are valid, and the fault tolerance of each configuration. */
 import { test } from 'tap';
 import { isPhase1Quorum, isPhase2Quorum, phase1Size, phase2Size } from '../src/configuration.js';
 import { following, promoted, survives, whyImpossible, withMember, without } from '../src/membership.js';
@@ -8,7 +8,7 @@ import { ballot, CLUSTER_ID, configuration, identity, incarnation, member } from
 
 const ids = (count: number): ReplicaId[] => Array.from({ length: count }, (_, i) => i + 1);
 
-test('quorums of both phases meet, whatever the accept quorum', (t) => {
+test('phase 1 and phase 2 quorums intersect for every accept quorum', (t) => {
   for (let voters = 1; voters <= 9; voters++) {
     for (let acceptQuorum = 0; acceptQuorum <= voters; acceptQuorum++) {
       const one = configuration(ids(voters), { acceptQuorum });
@@ -23,7 +23,7 @@ test('quorums of both phases meet, whatever the accept quorum', (t) => {
   t.end();
 });
 
-test('what a configuration survives', (t) => {
+test('the number of crashes and lost disks that a configuration tolerates', (t) => {
   const rows: [voters: number, acceptQuorum: number, crashes: number, lostDisks: number][] = [
     [1, 0, 0, 0],
     [2, 0, 0, 0],
@@ -43,7 +43,7 @@ test('what a configuration survives', (t) => {
   t.end();
 });
 
-test('a configuration that no cluster may have is refused, with its reason', (t) => {
+test('an invalid configuration is rejected with a reason', (t) => {
   const roles = (...list: MemberRole[]) => Object.fromEntries(list.map((role, i) => [i + 1, role]));
   const why = (count: number, list: MemberRole[], acceptQuorum = 0): string =>
     whyImpossible(configuration(ids(count), { roles: roles(...list), acceptQuorum }));
@@ -60,7 +60,7 @@ test('a configuration that no cluster may have is refused, with its reason', (t)
   t.end();
 });
 
-test('members come, are promoted, replace others and leave', (t) => {
+test('members can be added, be promoted, replace others and be removed', (t) => {
   const latest = { slot: 1, configuration: configuration([1, 2, 3]) };
   const learner: Member = {
     ...identity(6),
@@ -88,7 +88,7 @@ test('members come, are promoted, replace others and leave', (t) => {
   t.end();
 });
 
-test('a replica without a vote in the next slots is promised nothing', (t) => {
+test('a replica without a vote in the upcoming slots receives no promise', (t) => {
   const founding = { slot: 1, configuration: configuration([1, 2, 3]) };
   const shrunk = { slot: 5, configuration: configuration([1, 2], { replaces: 1 }) };
   const open = (chosenThrough: number): PaxosNode =>

@@ -1,4 +1,6 @@
-/** One replica: crashes, killed roles, a failed log, rolled-back directories, founding. */
+/**
+ * Tests a single replica: crashes, killed roles, a failed log, rolled-back data directories, and founding a cluster.
+ */
 import { test } from 'tap';
 import type { Message } from '../src/messages.js';
 import { PaxosNode } from '../src/node.js';
@@ -19,14 +21,14 @@ import type { RecoveredLog, ReplicaId, Value } from '../src/types.js';
 
 const IDS = [1, 2, 3];
 
-/** Replica 2 with a disk. The test plays all others. */
+/** Replica 2 with its disk. The test simulates all other replicas. */
 class Alone {
   readonly disk: Disk;
   readonly node: PaxosNode;
   readonly sent: Message[] = [];
-  /** The replicas that it asked for slots. */
+  /** The replicas to which it sent fetch requests. */
   readonly asked: ReplicaId[] = [];
-  /** The value of every random draw: 0 takes the first of many, 0.99 the last. */
+  /** The result of every random draw: 0 selects the first option, 0.99 the last. */
   draw = 0;
   private after: Message[] = [];
 
@@ -61,7 +63,7 @@ class Alone {
     this.hear(1, { type: 'heartbeat', ballot: ballot(1, 1), round: 1, chosenThrough, digest });
   }
 
-  /** Carries out what the node wants. True: a write begins. */
+  /** Performs the node's pending output. Returns true if a write was started. */
   begin(): boolean {
     const ready = this.node.takeReady();
     if (!ready) return false;
@@ -75,7 +77,7 @@ class Alone {
     return ready.persist !== null;
   }
 
-  /** The write under way ends. */
+  /** Completes the write in flight. */
   end(): void {
     this.pending();
     this.sent.push(...this.after);
@@ -100,7 +102,7 @@ class Alone {
   private pending: () => void = () => undefined;
 }
 
-test('S1: promise and accepted leave after the write, a nack leaves at once', async (t) => {
+test('S1: promise and accepted messages are sent after the write, and a nack immediately', async (t) => {
   const replica = new Alone();
   replica.hear(1, { type: 'prepare', ballot: ballot(2, 1), fromSlot: 2 });
   t.ok(replica.begin(), 'a write begins');
@@ -112,7 +114,7 @@ test('S1: promise and accepted leave after the write, a nack leaves at once', as
   t.same(replica.types(), ['nack', 'promise']);
 });
 
-test('everything that arrives during a write goes into the next one', async (t) => {
+test('everything that arrives during a write is batched into the next one', async (t) => {
   const replica = new Alone();
   replica.accept(2, batch('a'));
   replica.begin();
@@ -153,7 +155,7 @@ test('S1: the vote of a leader for its own value counts once the value is on its
   t.equal(cluster.node(leader).chosenThrough, slot);
 });
 
-test('a leader whose acceptor is killed before the write is done goes on without its own vote', async (t) => {
+test('a leader whose acceptor is killed before the write completes continues without its own vote', async (t) => {
   const cluster = new Cluster(3);
   const leader = cluster.elect();
   const [follower, other] = IDS.filter((id) => id !== leader) as [ReplicaId, ReplicaId];
@@ -184,7 +186,7 @@ test('after the learner and then the acceptor are killed, chosenThrough on disk 
   t.ok(replica.disk.entryAt(3), 'else the disk has failed the test already');
 });
 
-test('a killed acceptor takes its unwritten promise and vote with it', async (t) => {
+test('a killed acceptor loses its unwritten promise and vote', async (t) => {
   const replica = new Alone();
   replica.accept(2, batch('a'));
   replica.begin();
@@ -207,7 +209,7 @@ test('a killed acceptor takes its unwritten promise and vote with it', async (t)
   });
 });
 
-test('a killed learner has chosenThrough written, and finds it when it is built again', async (t) => {
+test('killing the learner persists chosenThrough, and the restored learner recovers it', async (t) => {
   const cluster = new Cluster(1);
   cluster.elect();
   cluster.propose(1, batch('a'));
@@ -257,7 +259,7 @@ test('after the log failed, a node sends nothing and writes nothing', async (t) 
     t.notOk(said.has(type), type);
 });
 
-test('an acceptor that is restored before its failed log was recovered gives no vote', async (t) => {
+test('an acceptor that is restored before its failed log is recovered does not vote', async (t) => {
   const replica = new Alone();
   replica.node.poison();
   const log = replica.disk.recovered();
@@ -270,7 +272,7 @@ test('an acceptor that is restored before its failed log was recovered gives no 
   t.ok(replica.types().includes('accepted'));
 });
 
-test('entries that are cut in the same write are not written again', async (t) => {
+test('entries that are truncated in the same write are not written', async (t) => {
   const replica = new Alone();
   replica.accept(2, batch('a'));
   replica.heartbeat(2);
@@ -280,13 +282,13 @@ test('entries that are cut in the same write are not written again', async (t) =
   t.equal(persist?.cutThrough, 2);
 });
 
-test('a cut ahead of the chosen slots of the log cuts no further than those', async (t) => {
+test('truncation never goes past the chosen slots of the log', async (t) => {
   const replica = new Alone();
   replica.node.step({ type: 'cut', through: 7 });
   t.equal(replica.node.takeReady()?.persist?.cutThrough, 1);
 });
 
-test('S5: the prepare of a rolled-back directory is not answered, and the directory is told', async (t) => {
+test('S5: a prepare from a rolled-back directory gets no promise, and the sender is notified of the rollback', async (t) => {
   const replica = new Alone();
   replica.hear(1, { type: 'prepare', ballot: ballot(2, 1), fromSlot: 2 }, 9);
   replica.write();
@@ -297,7 +299,7 @@ test('S5: the prepare of a rolled-back directory is not answered, and the direct
   t.same(replica.disk.promised, ballot(2, 1));
 });
 
-test('S5: a replica that gets only reports tells a rolled-back directory too', async (t) => {
+test('S5: a replica that receives only reports also notifies a rolled-back directory', async (t) => {
   const replica = new Alone();
   replica.node.step({ type: 'marker-heard', from: identity(1), marker: 9 });
   replica.node.step({ type: 'marker-heard', from: identity(1), marker: 9 });
@@ -308,7 +310,7 @@ test('S5: a replica that gets only reports tells a rolled-back directory too', a
   t.same(replica.sent, [{ type: 'rolled-back', heard: 9, incarnation: identity(1).incarnation }]);
 });
 
-test('S5: a last write that failed here, but is on disk and known to others, is no roll-back', async (t) => {
+test('S5: a last write that failed locally, but reached the disk and was seen by peers, is not a rollback', async (t) => {
   const replica = new Alone();
   const { incarnation } = identity(2);
   replica.node.poison();
@@ -335,7 +337,7 @@ test('S5: a rolled-back replica sends nothing and refuses reads', async (t) => {
   t.same(replica.types(), []);
 });
 
-test('S5: a late message of its own does not prove a roll-back', async (t) => {
+test('S5: a delayed message from the replica itself does not prove a rollback', async (t) => {
   const replica = new Alone(member(2, IDS, { marker: 9 }));
   replica.hear(1, { type: 'rolled-back', heard: 9, incarnation: identity(2).incarnation });
   t.notOk(replica.node.rolledBack, 'its marker is higher by now');
@@ -367,7 +369,7 @@ test('S5: a wiped replica of a founded cluster neither votes nor campaigns, but 
   t.ok(cluster.runUntil(() => cluster.oracle.learnedThrough > before, 100));
 });
 
-test('a replica that could not serve does not campaign, but votes', (t) => {
+test('a replica that is unable to serve does not campaign, but still votes', (t) => {
   let serves = false;
   const replica = new Alone(member(2, IDS), true, () => serves);
   const until = (ticks: number): void => {
@@ -390,7 +392,7 @@ test('a replica that could not serve does not campaign, but votes', (t) => {
   t.end();
 });
 
-test('S5: an unnamed incarnation that probes or prepares is told how far slots are chosen', async (t) => {
+test('S5: an unlisted incarnation that probes or prepares receives chosenThrough instead of a vote', async (t) => {
   const replica = new Alone();
   replica.hear(3, { type: 'probe', attempt: 1, ballot: ballot(9, 3, 1) }, 1, 1);
   replica.hear(3, { type: 'prepare', ballot: ballot(9, 3, 1), fromSlot: 1 }, 1, 1);
@@ -419,7 +421,7 @@ test('S4: a chosen slot does not make an entry of another ballot the chosen valu
   t.same(replica.types(), ['fetch', 'heartbeat-answer']);
 });
 
-test('after a page with nothing new, the next one is not asked for at once', async (t) => {
+test('after a page with nothing new, the next page is not fetched immediately', async (t) => {
   const replica = new Alone(recovered(2));
   replica.hear(1, { type: 'chosen', entries: [], chosenThrough: 5 });
   replica.hear(1, { type: 'chosen', entries: [{ slot: 4, value: NOOP }], chosenThrough: 5 });
@@ -430,7 +432,7 @@ test('after a page with nothing new, the next one is not asked for at once', asy
   t.same(replica.types(), ['fetch']);
 });
 
-test('a replica that is gone is not asked any more, even if it knew more than all others', async (t) => {
+test('a disconnected replica is no longer fetched from, even if it was ahead of all others', async (t) => {
   const replica = new Alone(recovered(2));
   replica.hear(1, { type: 'chosen', entries: [], chosenThrough: 9 });
   replica.tick(1);
@@ -443,7 +445,7 @@ test('a replica that is gone is not asked any more, even if it knew more than al
   t.notOk(replica.asked.slice(1).includes(1), `asked ${replica.asked.join(', ')}`);
 });
 
-test('for slots that a peer has cut, every replica is asked, known to be ahead or not', async (t) => {
+test('slots that a peer has truncated are requested from every replica, whether or not it is known to be ahead', async (t) => {
   const replica = new Alone();
   replica.draw = 0.99;
   replica.hear(1, { type: 'chosen', entries: [], chosenThrough: 9 });
@@ -457,7 +459,7 @@ test('for slots that a peer has cut, every replica is asked, known to be ahead o
   t.same(replica.asked, [1, 3, 1], 'no peer has cut the next slots yet');
 });
 
-test('a candidate asks again for a lost promise, however many attempts failed before', async (t) => {
+test('a candidate requests a lost promise again, regardless of how many earlier attempts failed', async (t) => {
   const replica = new Alone();
   for (let attempt = 1; attempt <= 5; attempt++) {
     replica.sent.length = 0;
@@ -477,7 +479,7 @@ test('a candidate asks again for a lost promise, however many attempts failed be
   }
 });
 
-test('after a long time alone, a replica learns at once from the first one that comes back', async (t) => {
+test('after a long isolation, a replica fetches immediately from the first peer that returns', async (t) => {
   const replica = new Alone();
   replica.draw = 0.99;
   const alone = (ticks: number): void => {
@@ -495,7 +497,7 @@ test('after a long time alone, a replica learns at once from the first one that 
   t.same(replica.asked.slice(before), [1]);
 });
 
-test('"I have cut that" is an answer: the peer is not asked later the next time', async (t) => {
+test('a "log truncated" response counts as a response: the retransmit timer does not back off', async (t) => {
   const replica = new Alone();
   replica.draw = 0;
   replica.hear(1, { type: 'chosen', entries: [], chosenThrough: 9 });
@@ -536,7 +538,7 @@ test('founding: slot 1 needs every founding member, slot 2 a majority', async (t
   );
 });
 
-test('founding: a replica whose directory was set aside takes no part', async (t) => {
+test('founding: a replica whose directory was quarantined does not participate', async (t) => {
   const replica = new Alone(recovered(2), false);
   replica.hear(1, { type: 'prepare', ballot: ballot(1, 1), fromSlot: 1 });
   replica.hear(1, { type: 'probe', attempt: 1, ballot: ballot(1, 1) });
@@ -591,7 +593,7 @@ test('S9: a snapshot replaces chosenThrough, configurations and log in one write
   t.equal(replica.node.chosenThrough, 20);
 });
 
-test('leadership is handed over without waiting for an election time-out', async (t) => {
+test('leadership is transferred without waiting for an election timeout', async (t) => {
   const cluster = new Cluster(3);
   const leader = cluster.elect();
   const target = IDS.find((id) => id !== leader) as number;
@@ -600,7 +602,7 @@ test('leadership is handed over without waiting for an election time-out', async
   t.same(cluster.leaders, [target]);
 });
 
-test('a founder that is alone founds a cluster, unless a peer knows one already', (t) => {
+test('a sole founding member founds a cluster, unless a peer reports an existing one', (t) => {
   const founder = (): PaxosNode =>
     new PaxosNode(
       {
@@ -626,11 +628,11 @@ test('a founder that is alone founds a cluster, unless a peer knows one already'
   t.end();
 });
 
-test('an acceptor restored while the learner is down accepts nothing below a chosenThrough on its way to the disk', (t) => {
+test('an acceptor restored while the learner is down accepts nothing below a chosenThrough that is still being written', (t) => {
   const replica = new Alone();
   replica.hear(1, { type: 'prepare', ballot: ballot(1, 1), fromSlot: 2 });
   t.ok(replica.begin(), 'its promise is being written');
-  // Meanwhile replica 3 leads with ballot 2.3 and a quorum without this replica, and says what is chosen.
+  // Meanwhile replica 3 leads with ballot 2.3 and a quorum that excludes this replica, and reports the chosen slots.
   const digest = { slot: 0, hash: '' };
   replica.hear(3, { type: 'heartbeat', ballot: ballot(2, 3), round: 1, chosenThrough: 3, digest });
   const entries = [
@@ -642,7 +644,7 @@ test('an acceptor restored while the learner is down accepts nothing below a cho
   replica.node.killRole('learner');
   replica.node.killRole('acceptor');
   replica.end();
-  // The log is read after that write, and before the next one, which has chosenThrough.
+  // The log is read after that write but before the next one, which persists chosenThrough.
   const log = replica.disk.recovered();
   replica.begin();
   replica.node.restoreRole('acceptor', log);

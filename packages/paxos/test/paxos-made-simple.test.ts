@@ -1,6 +1,6 @@
 /**
- * One story for each rule of Lamport, "Paxos Made Simple" (2001), and for the rules of the core that the
- * paper does not have. The quotations come from the paper.
+ * One scenario for each rule in Lamport, "Paxos Made Simple" (2001), and for the rules of the core that are not in the
+ * paper. The quotations are from the paper.
  */
 import { test } from 'tap';
 import type { Message } from '../src/messages.js';
@@ -9,14 +9,15 @@ import { at, ballot, batch, configurationValue, identity, member } from './suppo
 
 const THREE = [1, 2, 3];
 
-/** A cluster whose members know slot 1. */
+/** Creates a cluster whose members have learned slot 1. */
 function founded(size: number, alpha = 8): Cluster {
   const ids = Array.from({ length: size }, (_, i) => i + 1);
   return new Cluster(size, { alpha, disks: ids.map((id) => member(id, ids, { alpha })) });
 }
 
 /**
- * Messages among these replicas arrive and writes end until nothing is left. All other messages are lost.
+ * Delivers the messages among these replicas and completes their writes until none are left. All other messages are
+ * dropped.
  */
 function settle(cluster: Cluster, among: readonly number[]): void {
   const inside = ({ from, to }: Packet): boolean => among.includes(from.replicaId) && among.includes(to);
@@ -62,7 +63,7 @@ test('P1a: "An acceptor can accept a proposal numbered n iff it has not responde
   t.same(cluster.leaders, [2], 'and said so');
 });
 
-test('a promise survives a crash after the sync; after a crash before it, it binds nobody', async (t) => {
+test('a promise survives a crash after the sync; a crash before the sync leaves no promise', async (t) => {
   const cluster = founded(3);
   cluster.step(1, { type: 'campaign' });
   cluster.sync(1);
@@ -169,7 +170,7 @@ test('"different proposals have different numbers": a restarted proposer never u
   t.equal(new Set(used).size, 5, used.join(' '));
 });
 
-test('learning: "a value is chosen when a large enough set of acceptors have accepted it", and nobody learns it before', async (t) => {
+test('learning: "a value is chosen when a large enough set of acceptors have accepted it", and is not learned earlier', async (t) => {
   const cluster = founded(3);
   lead(cluster, 1, THREE);
   cluster.propose(1, batch('v'));
@@ -195,7 +196,7 @@ test('learning: a replica that missed everything learns from any other, without 
   t.ok(cluster.runUntil(() => cluster.at(3).applied >= 22, 100));
 });
 
-test('progress: "if a single proposer is distinguished" it chooses; two that prepare in turn do not, until one waits', async (t) => {
+test('progress: "if a single proposer is distinguished" a value is chosen; dueling proposers livelock until one backs off', async (t) => {
   const cluster = founded(3);
   for (let i = 0; i < 20; i++) {
     const id = 1 + (i % 2);
@@ -276,7 +277,7 @@ test('S3: a new leader learns what is chosen before it proposes', async (t) => {
   t.equal(cluster.oracle.chosen.get(3), 'batch v');
 });
 
-test('S6: chosen values are handed out in slot order, without gaps', async (t) => {
+test('S6: chosen values are delivered in slot order, without gaps', async (t) => {
   const cluster = founded(3);
   lead(cluster, 1, THREE);
   for (let i = 0; i < 4; i++) cluster.propose(1, batch(`v${i}`));
@@ -297,7 +298,7 @@ test('S11: a leader proposes at most alpha slots past the chosen ones', async (t
   t.same(slots, [3, 4, null, null]);
 });
 
-test('S11: a configuration takes over alpha slots after its own, and then only its members vote', async (t) => {
+test('S11: a configuration takes effect alpha slots after its own, and then only its members vote', async (t) => {
   const cluster = founded(3, 2);
   lead(cluster, 1, THREE);
   cluster.propose(1, configurationValue([1, 2], { alpha: 2, replaces: 1 }));
@@ -309,7 +310,7 @@ test('S11: a configuration takes over alpha slots after its own, and then only i
   t.notOk(cluster.oracle.chosen.has(5), 'replica 3 has no vote any more');
 });
 
-test('S12: heartbeats carry the digest of the state both ways', async (t) => {
+test('S12: heartbeats carry the state digest in both directions', async (t) => {
   const cluster = founded(3);
   lead(cluster, 1, THREE);
   const digest = { slot: 1024, hash: 'abc' };

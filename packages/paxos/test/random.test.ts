@@ -1,7 +1,7 @@
 /**
- * Random faults over hundreds of seeds, on 1 to 9 replicas. support/storm.ts has the faults,
- * support/oracle.ts the judge. To repeat one seed: KVD_SEED=123 npm test --
- * packages/paxos/test/random.test.ts
+ * Randomized fault injection over hundreds of seeds, on 1 to 9 replicas. support/storm.ts injects the faults, and
+ * support/oracle.ts is the invariant checker. To repeat one seed:
+ *     KVD_SEED=123 npm test -- packages/paxos/test/random.test.ts
  */
 import { test } from 'tap';
 import { runStorm, weatherOf } from './support/storm.js';
@@ -14,7 +14,7 @@ const seeds =
 for (const size of [1, 2, 3, 4, 5, 6, 7, 8, 9]) {
   const mine = seeds.filter((seed) => weatherOf(seed).size === size);
   if (mine.length === 0) continue;
-  test(`${size} ${size === 1 ? 'replica' : 'replicas'} in storms: safe all along, and at work again after`, async (t) => {
+  test(`${size} ${size === 1 ? 'replica' : 'replicas'} under random faults: safety holds throughout, and progress resumes afterward`, async (t) => {
     let slots = 0;
     let reads = 0;
     for (const seed of mine) {
@@ -45,7 +45,7 @@ test('the same seed gives the same run', async (t) => {
 });
 
 for (const size of [1, 2, 3, 4, 5, 6, 7, 8, 9]) {
-  test(`${size} ${size === 1 ? 'replica' : 'replicas'} in fair weather`, async (t) => {
+  test(`${size} ${size === 1 ? 'replica' : 'replicas'} without faults: steady progress with few elections`, async (t) => {
     const calm = {
       loss: 0,
       doubling: 0,

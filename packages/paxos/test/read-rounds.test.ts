@@ -1,4 +1,4 @@
-/** Linearizable reads in shared rounds. (S7) */
+/** Tests linearizable reads, which are confirmed in shared read rounds (Raft: ReadIndex). (S7) */
 import { test } from 'tap';
 import { ReadRounds } from '../src/read-rounds.js';
 import { Cluster } from './support/cluster.js';
@@ -36,7 +36,7 @@ test('waiting reads share a round; an idle leader begins one at once', async (t)
   );
 });
 
-test('the answer to a later round confirms earlier rounds, but not the other way round', async (t) => {
+test('a response to a later round confirms earlier rounds, but not vice versa', async (t) => {
   const reads = new ReadRounds();
   reads.arrive(1, 4, true);
   reads.begin();
@@ -52,7 +52,7 @@ test('the answer to a later round confirms earlier rounds, but not the other way
   t.same(reads.takeConfirmed(THREE), []);
 });
 
-test('S5: the answer of an incarnation that is not named confirms nothing', async (t) => {
+test('S5: a response from an unlisted incarnation confirms nothing', async (t) => {
   const reads = new ReadRounds();
   reads.arrive(1, 4, true);
   reads.begin();
@@ -75,7 +75,7 @@ test('a read is held until the barrier is passed', async (t) => {
   t.match(reads.takeConfirmed(THREE), [{ token: 1, slot: 6 }]);
 });
 
-test('every waiting read starts over when others vote on the next slot', async (t) => {
+test('all waiting reads restart when the next slot has a different configuration', async (t) => {
   const reads = new ReadRounds();
   reads.governedBy(THREE);
   reads.arrive(1, 4, true);
@@ -90,7 +90,7 @@ test('every waiting read starts over when others vote on the next slot', async (
   t.match(reads.takeConfirmed(moved), [{ token: 1, slot: 9 }]);
 });
 
-test('a leader that stops gives back all its reads', async (t) => {
+test('a leader that steps down returns all its pending reads', async (t) => {
   const reads = new ReadRounds();
   reads.arrive(1, 4, false);
   reads.arrive(2, 4, true);
@@ -98,9 +98,9 @@ test('a leader that stops gives back all its reads', async (t) => {
   t.same(reads.takeAll(), []);
 });
 
-// The same rules with whole replicas
+// The same rules, tested with complete replicas.
 
-test('S7: a leader that was replaced without knowing it answers no read', async (t) => {
+test('S7: a deposed leader that is unaware of its successor confirms no read', async (t) => {
   const cluster = new Cluster(3);
   const old = cluster.elect();
   cluster.partition([old]);

@@ -1,4 +1,4 @@
-/** Promises that are put together from pages, and what they leave a proposer free to propose. (P2c, S3) */
+/** Tests how promises are assembled from pages, and which values they allow a proposer to propose. (P2c, S3) */
 import { test } from 'tap';
 import type { PromiseMessage } from '../src/messages.js';
 import { PromiseSet } from '../src/safe-value.js';
@@ -27,7 +27,7 @@ test('the value accepted at the highest ballot must be proposed, whatever the or
   }
 });
 
-test('a slot that nobody reports is free, even below one that is reported', async (t) => {
+test('a slot that no promise reports is free, even below a reported one', async (t) => {
   const set = new PromiseSet(2);
   set.add(identity(1), page(2, null, [at(4, ballot(1, 1), 'v')]));
   t.equal(set.mustPropose(2), undefined);
@@ -36,7 +36,7 @@ test('a slot that nobody reports is free, even below one that is reported', asyn
   t.equal(set.lastReported, 4);
 });
 
-test('a value reported as chosen outweighs every ballot', async (t) => {
+test('a value reported as chosen takes precedence over any ballot', async (t) => {
   const set = new PromiseSet(2);
   set.add(identity(1), page(2, null, [at(2, ballot(1, 1), 'chosen', true)]));
   set.add(identity(2), page(2, null, [at(2, ballot(7, 3), 'later')]));
@@ -52,7 +52,7 @@ test('a promise counts when its last page has arrived', async (t) => {
   t.ok(set.isComplete(1));
 });
 
-test('a page after a gap does not count, and the gap is asked for', async (t) => {
+test('a page after a gap does not count, and the missing page is requested', async (t) => {
   const set = new PromiseSet(2);
   t.equal(set.add(identity(1), page(6, null, [])), 2);
   t.equal(set.add(identity(1), page(2, 4, [])), 5);
@@ -72,7 +72,7 @@ test('a page that arrives twice changes nothing', async (t) => {
   t.ok(set.isComplete(1));
 });
 
-test('pages of two incarnations of a replica do not make one promise', async (t) => {
+test('pages from two incarnations of a replica are not combined into one promise', async (t) => {
   const set = new PromiseSet(2);
   set.add(identity(1), page(2, 5, []));
   t.equal(set.add(identity(1, 1), page(6, null, [])), 2, 'the new one has to begin at the beginning');
@@ -83,7 +83,7 @@ test('pages of two incarnations of a replica do not make one promise', async (t)
   t.equal(set.votes().size, 0, 'nor do both count');
 });
 
-test('the highest chosen slot that anybody reports is kept, even from a page that is not the last', async (t) => {
+test('the highest reported chosen slot is kept, even from a page that is not the last', async (t) => {
   const set = new PromiseSet(2);
   set.add(identity(1), page(2, null, [], 4));
   set.add(identity(2), page(2, 9, [], 7));
@@ -91,7 +91,7 @@ test('the highest chosen slot that anybody reports is kept, even from a page tha
   t.equal(set.chosenThrough, 7);
 });
 
-test('reports are forgotten after their slot was proposed in', async (t) => {
+test('reported entries are discarded once their slot has been proposed', async (t) => {
   const set = new PromiseSet(2);
   set.add(identity(1), page(2, null, [at(2, ballot(1, 1), 'a'), at(3, ballot(1, 1), 'b')]));
   set.forgetThrough(2);
@@ -99,7 +99,7 @@ test('reports are forgotten after their slot was proposed in', async (t) => {
   t.ok(set.mustPropose(3));
 });
 
-test('a late promise does not report slots that a quorum has decided, unless their value is chosen', async (t) => {
+test('entries of a late promise are ignored in slots that a quorum already covers, unless their value is chosen', async (t) => {
   const set = new PromiseSet(2);
   set.add(identity(1), page(2, null, []));
   set.add(identity(2), page(2, null, [at(3, ballot(1, 1), 'kept')]));

@@ -1,4 +1,6 @@
-/** The playground without a browser: its exercises, and that honest replicas cannot be broken. */
+/**
+ * Tests the playground without a browser: its exercises, and that a player cannot make correct replicas violate safety.
+ */
 import { test } from 'tap';
 import { Random } from '../../sim/src/run/random.js';
 import { EXERCISES } from '../src/exercises.js';
@@ -6,7 +8,7 @@ import { nameOf, type View } from '../src/game.js';
 import { replayRun } from '../src/link.js';
 
 for (const [broken, exercise] of Object.entries(EXERCISES)) {
-  test(`${broken}: "show me" breaks it, with no move to spare, and only without the rule`, async (t) => {
+  test(`${broken}: the "show me" moves cause a violation, all of them are needed, and they are harmless with the rule intact`, async (t) => {
     const run = { replicas: exercise.replicas, broken, moves: exercise.moves.split(' ') };
     const { views } = await replayRun(run);
     t.same(views.map(({ verdict }) => verdict !== null).indexOf(true), run.moves.length);
@@ -19,7 +21,7 @@ for (const [broken, exercise] of Object.entries(EXERCISES)) {
   });
 }
 
-test('whatever a player does, all rules hold, and the same moves give the same run', async (t) => {
+test('all rules hold under random moves, and the same moves give the same run', async (t) => {
   for (const seed of [1, 2, 3, 4, 5, 6]) {
     const random = new Random(seed, 'player');
     const replicas = [3, 5, 7][seed % 3] ?? 3;
@@ -55,7 +57,7 @@ test('whatever a player does, all rules hold, and the same moves give the same r
   }
 });
 
-test('a move that is not possible says so', async (t) => {
+test('an impossible move is reported as impossible', async (t) => {
   const { views } = await replayRun({
     replicas: 3,
     broken: '',

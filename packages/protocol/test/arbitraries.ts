@@ -66,7 +66,7 @@ export function operation(keys: fc.Arbitrary<Uint8Array>): fc.Arbitrary<TxnOpera
   return fc.oneof(...SAMPLE_LIST.map(({ any }) => any(keys)));
 }
 
-/** Operations that change no key twice. */
+/** A list of operations that modifies no key twice. */
 const branch: fc.Arbitrary<TxnOperation[]> = fc.array(operation(key), { maxLength: 6 }).map((operations) => {
   const chosen: TxnOperation[] = [];
   for (const one of operations) if (isDisjoint([...chosen, one])) chosen.push(one);
@@ -82,7 +82,7 @@ function isDisjoint(operations: readonly TxnOperation[]): boolean {
   }
 }
 
-/** From RANGES_LEVEL on, a command has a list of ranges, be it empty. */
+/** From RANGES_LEVEL on, a decoded command has a list of ranges, even if it is empty. */
 function asDecoded(txn: TxnCommand): TxnCommand {
   return levelOfTxn(txn) >= RANGES_LEVEL ? { ...txn, ranges: [] } : txn;
 }

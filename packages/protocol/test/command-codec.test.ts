@@ -28,7 +28,7 @@ t.test('commands and results of every type are generated', async (t) => {
   t.equal([...results].sort().join(' '), 'applied deleted done error lease outcome put session txn');
 });
 
-t.test('commands and results are the same after encoding and decoding', async (t) => {
+t.test('commands and results round-trip through encoding and decoding', async (t) => {
   holds(
     t,
     fc.property(command, (c) => assert.deepStrictEqual(decodeCommand(encodeCommand(c)), c)),
@@ -39,7 +39,7 @@ t.test('commands and results are the same after encoding and decoding', async (t
   );
 });
 
-t.test('the bytes of each command', async (t) => {
+t.test('each command encodes to the expected bytes', async (t) => {
   const bytes = (c: Command) => hex(encodeCommand(c));
   t.equal(bytes({ type: 'open-session' }), '9101');
   t.equal(bytes({ type: 'keep-alive', session: 65_536 }), '9202ce00010000');
@@ -102,7 +102,7 @@ t.test('decoded bytes are views, not copies', async (t) => {
   t.ok(decoded.type === 'put' && decoded.value.buffer === bytes.buffer);
 });
 
-t.test('the largest key and value are allowed, one byte more is too large', async (t) => {
+t.test('the largest key and value are accepted, and one byte more is rejected as too large', async (t) => {
   const largest = put(new Uint8Array(4_096), new Uint8Array(1_048_576));
   t.strictSame(decodeCommand(encodeCommand(largest)), largest);
   const tooLarge = { code: 'KVD_TOO_LARGE', outcome: 'not-done' };
@@ -121,7 +121,7 @@ t.test('the largest key and value are allowed, one byte more is too large', asyn
   );
 });
 
-t.test('a command that is not valid is a bad request', async (t) => {
+t.test('an invalid command is rejected as a bad request', async (t) => {
   const badRequest = { code: 'KVD_BAD_REQUEST', outcome: 'not-done' };
   for (const [what, bytes] of [
     ['no bytes', ''],
@@ -165,7 +165,7 @@ t.test('a command that is not valid is a bad request', async (t) => {
   );
 });
 
-t.test('peekCommand() tells type and session without decoding the command', async (t) => {
+t.test('peekCommand() returns the type and session without decoding the command', async (t) => {
   t.strictSame(peekCommand(encodeCommand(put(utf8('a'), utf8('1')))), {
     type: 'put',
     session: 65_536,
@@ -188,7 +188,7 @@ t.test('peekCommand() tells type and session without decoding the command', asyn
   t.throws(() => peekCommand(unhex('9200')), { code: 'KVD_BAD_REQUEST' });
 });
 
-t.test('isRetrySafe() allows commands that are recognised or do no harm twice', async (t) => {
+t.test('isRetrySafe() accepts commands that are deduplicated or harmless to repeat', async (t) => {
   const inner = encodeCommand({ type: 'delete', origin: NO_ORIGIN, key: utf8('a') });
   t.equal(isRetrySafe(encodeCommand(put(utf8('a'), utf8('1')))), true);
   t.equal(isRetrySafe(encodeCommand({ type: 'keyed', idempotencyKey: utf8('k'), command: inner })), true);
@@ -216,7 +216,7 @@ const BAD_RESULTS = [
   '9308 01 9308 02 c0',
 ];
 
-t.test('a result that is not valid is a bad frame', async (t) => {
+t.test('an invalid result is rejected as a bad frame', async (t) => {
   for (const bad of [
     '',
     '90',

@@ -1,4 +1,7 @@
-/** Compares next runs with a model of Vixie cron, and the extensions of the syntax with croner. KVD_TEST_SEED repeats a run. */
+/**
+ * Differential tests: compares next run times with a model of Vixie cron, and the syntax extensions with croner.
+ * KVD_TEST_SEED reproduces a run.
+ */
 import assert from 'node:assert/strict';
 import { Cron } from 'croner';
 import fc from 'fast-check';
@@ -14,7 +17,7 @@ t.setTimeout(200_000);
 
 const DAY_MINUTES = 1440;
 
-/** Each has the day of a change of the clocks. */
+/** Each entry names a day on which the zone's UTC offset changes. */
 const CHANGES: readonly (readonly [zone: string, day: string, what: string])[] = [
   ['Europe/Berlin', '2026-03-29', 'an hour forward'],
   ['Europe/Berlin', '2026-10-25', 'an hour back'],
@@ -91,8 +94,8 @@ for (const [timeZone, date, what] of CHANGES)
     holds(t, property, { seed, numRuns });
   });
 
-t.test('the day fields over four years', async (t) => {
-  // Midnights are enough for these expressions. The model takes each for a correction of the clock.
+t.test('the day fields agree with the model over four years', async (t) => {
+  // Midnights are enough for these expressions. The model treats each one as a clock correction.
   const times = Array.from({ length: 4 * 366 }, (_, index): WakeUp => {
     const atMs = Date.UTC(2027, 0, 1 + index);
     return { atMs, clock: atMs / MINUTE_MS };
@@ -104,7 +107,7 @@ t.test('the day fields over four years', async (t) => {
   holds(t, property, { seed, numRuns: 5 * numRuns });
 });
 
-t.test('seconds, years, L, W, #, + and ? mean what they mean to croner', async (t) => {
+t.test('seconds, years, L, W, #, + and ? have the same meaning as in croner', async (t) => {
   const list = (...items: string[]): fc.Arbitrary<string> =>
     fc.subarray(items, { minLength: 1, maxLength: 2 }).map((some) => some.join());
   const cron = joined(

@@ -1,4 +1,4 @@
-/** Cron expressions and time zones: known hard cases, refusals and cost. */
+/** Cron expressions and time zones: known edge cases, validation errors and cost. */
 import t from 'tap';
 import { boundedCache } from '../src/cron/bounded-cache.js';
 import { CRON_FIELD_ITEMS_MAX, CRON_LENGTH_MAX } from '../src/limits.js';
@@ -44,7 +44,7 @@ const CASES: readonly Case[] = [
   ['a long list', `${'5,'.repeat(5_000)}6 0 * * *`, 'UTC', '2026-06-01T00:00', '2026-06-01T00:05 2026-06-01T00:06'],
 ];
 
-t.test('next runs', async (t) => {
+t.test('next run times are correct in known edge cases', async (t) => {
   for (const [what, cron, timeZone, after, runs] of CASES) {
     let afterMs = Date.parse(`${after}Z`);
     const found = runs.split(' ').map(() => {
@@ -57,14 +57,14 @@ t.test('next runs', async (t) => {
   }
 });
 
-t.test('an unknown time zone is told apart from a schedule that never runs', async (t) => {
+t.test('an unknown time zone is distinguished from a schedule that never runs', async (t) => {
   for (const cron of ['0 7 * * *', '2030-01-31T07:00:00'])
     for (const timeZone of ['Mars/Olympus', 'x'.repeat(1_000_000)])
       t.same(nextTime({ cron, timeZone }, NOW_MS), { kind: 'unknown-time-zone' });
   t.same(nextTime({ cron: '61 * * * *', timeZone: 'Mars/Olympus' }, NOW_MS), { kind: 'never' });
 });
 
-t.test('a refusal names its cause', async (t) => {
+t.test('a validation error names its cause', async (t) => {
   const refusals: readonly (readonly [unknown, RegExp])[] = [
     [{ cron: '0 0 30 2 *' }, /^invalid cron expression '0 0 30 2 \*': it never matches a date$/],
     [{ cron: '0 0 0 1 1 * 2020' }, /only dates in the past/],
@@ -97,17 +97,20 @@ t.test('a refusal names its cause', async (t) => {
     t.throws(() => checkTimetable(timetable as Timetable, NOW_MS), { code: 'KVD_BAD_REQUEST', message });
 });
 
-t.test('an ambiguous abbreviation is refused unless the schedule is stored with it', async (t) => {
-  const check = (timeZone: string, stored?: string) => () =>
-    checkUnambiguousZone({ cron: '0 7 * * *', timeZone }, stored);
-  t.throws(check('BST'), { code: 'KVD_BAD_REQUEST', message: /ambiguous.*Europe\/London/ });
-  t.throws(check('ist', '{"timeZone":"BST"}'), { message: /Asia\/Kolkata/ });
-  t.throws(check('CST', 'null'), { message: /America\/Chicago/ });
-  t.doesNotThrow(check('BST', '{"timeZone":"BST"}'));
-  for (const name of ['UTC', 'GMT', 'CET', 'EST', 'JST', 'Etc/GMT+5']) t.doesNotThrow(check(name), name);
-});
+t.test(
+  'an ambiguous time zone abbreviation is rejected unless the stored schedule already uses it',
+  async (t) => {
+    const check = (timeZone: string, stored?: string) => () =>
+      checkUnambiguousZone({ cron: '0 7 * * *', timeZone }, stored);
+    t.throws(check('BST'), { code: 'KVD_BAD_REQUEST', message: /ambiguous.*Europe\/London/ });
+    t.throws(check('ist', '{"timeZone":"BST"}'), { message: /Asia\/Kolkata/ });
+    t.throws(check('CST', 'null'), { message: /America\/Chicago/ });
+    t.doesNotThrow(check('BST', '{"timeZone":"BST"}'));
+    for (const name of ['UTC', 'GMT', 'CET', 'EST', 'JST', 'Etc/GMT+5']) t.doesNotThrow(check(name), name);
+  },
+);
 
-t.test('no expression is expensive', async (t) => {
+t.test('no cron expression is expensive to evaluate', async (t) => {
   const many = (item: (index: number) => string): string =>
     Array.from({ length: CRON_FIELD_ITEMS_MAX }, (_, index) => item(index)).join();
   const wide = many((index) => `${index % 16}-${44 + (index >> 4)}`);
@@ -137,7 +140,7 @@ t.test('no expression is expensive', async (t) => {
   }
 });
 
-t.test('the cache computes a key once and forgets the oldest', async (t) => {
+t.test('the cache computes a key once and evicts the oldest entry', async (t) => {
   const computed: string[] = [];
   const cache = boundedCache(2, (key) => {
     computed.push(key);

@@ -1,6 +1,6 @@
 /**
- * WIRE.md is for those who write a client in another language. This fails when its bytes and numbers are
- * not those of the codecs.
+ * WIRE.md is the reference for authors of clients in other languages. These tests fail if its bytes and numbers differ
+ * from those of the codecs.
  */
 import { readFileSync } from 'node:fs';
 import { encodeBatch, encodePeerMessage, type PeerMessage } from '@kvd/replica';
@@ -21,7 +21,7 @@ import {
 
 const manual = readFileSync(new URL('../../../docs/internals/WIRE.md', import.meta.url), 'utf8');
 const codeBlocks = [...manual.matchAll(/^```\n([\s\S]*?)^```$/gm)].map((match) => match[1] ?? '');
-/** All hex digits in the manual's code blocks. Line ends and the names of senders are left out. */
+/** All hex digits in the manual's code blocks, without line breaks and sender names. */
 const documentedBytes = codeBlocks.join('\n').replace(/[^0-9a-f]+/g, ' ');
 
 const utf8 = (text: string) => new TextEncoder().encode(text);
@@ -34,7 +34,7 @@ const inSession = { session: 131_072, sequence: 1, lowestUnanswered: 1 };
 const putCommand = encodeCommand({ type: 'put', origin: inSession, key: utf8('a'), value: utf8('1') });
 const ballot = { counter: 3, replicaId: 1, incarnation: '0123456789abcdef0123456789abcdef' };
 
-t.test('the documented example of a client that puts and gets', async (t) => {
+t.test("the documented example of a client's put and get matches the codecs", async (t) => {
   const members = [1, 2, 3].map((id) => ({ id, address: `127.0.0.1:${14_999 + id}` }));
   const entry = {
     key: utf8('a'),
@@ -88,14 +88,14 @@ t.test('the documented example of a client that puts and gets', async (t) => {
   for (const [what, bytes] of Object.entries(example)) documents(t, what, bytes);
 });
 
-t.test('the documented example of two replicas that agree on a put', async (t) => {
+t.test('the documented example of two replicas agreeing on a put matches the codecs', async (t) => {
   const batch = encodeBatch({ ballot, clusterMs: 0, wallMs: 0, commands: [putCommand] });
   const value = { type: 'batch', bytes: batch } as const;
   documents(t, 'accept', encodePeerMessage(6, { type: 'accept', ballot, slot: 9, value, chosenThrough: 8 }));
   documents(t, 'accepted', encodePeerMessage(7, { type: 'accepted', ballot, slots: [9, 10] }));
 });
 
-t.test('the documented numbers of messages between replicas', async (t) => {
+t.test('the documented type numbers of peer messages match the codec', async (t) => {
   const documented = new Map(
     [...manual.matchAll(/^\| (\d+) \| ([a-z-]+) \|/gm)].map(([, number, name]) => [name, Number(number)]),
   );
@@ -154,7 +154,7 @@ t.test('the documented numbers of messages between replicas', async (t) => {
   t.equal(documented.size, messages.length + 1, 'exactly these messages are documented');
 });
 
-t.test('the documented error codes with number, outcome and retry', async (t) => {
+t.test('the documented error codes have the correct number, outcome and retry flag', async (t) => {
   const documented = [...manual.matchAll(/^\| (\d+) \| (KVD_[A-Z_]+) \| ([a-z ]+) \| (yes|no) \|/gm)];
   const rows = documented.map(([, number, code, outcome, retry]) => [Number(number), code, outcome, retry]);
   const expected = ERROR_CODES.map((code, number) => {

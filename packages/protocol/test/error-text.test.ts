@@ -1,4 +1,4 @@
-/** Errors are described with their causes, whatever was thrown. */
+/** Error messages include their causes, whatever value was thrown. */
 import t from 'tap';
 import { errorMessage, errorReport } from '../src/text/error-text.js';
 
@@ -12,7 +12,7 @@ t.test('causes and aggregated errors follow the message, each once', async (t) =
   t.equal(errorMessage(new RangeError()), 'RangeError');
 });
 
-t.test('cycles, long chains and getters that throw give a short text', async (t) => {
+t.test('cycles, long cause chains and throwing getters give a short message', async (t) => {
   const cycle = new Error('a');
   cycle.cause = caused('b', cycle);
   t.equal(errorMessage(cycle), 'a: b');
@@ -24,7 +24,7 @@ t.test('cycles, long chains and getters that throw give a short text', async (t)
   t.type(errorReport(hostile), 'string');
 });
 
-t.test('a report has the present message, and then the stack', async (t) => {
+t.test('an error report has the current message, followed by the stack', async (t) => {
   const error = new TypeError('first');
   void error.stack;
   error.message = 'changed';

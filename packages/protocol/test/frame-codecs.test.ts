@@ -23,7 +23,7 @@ import { clientItems, hex, holds, serverItems, unhex, utf8 } from './frames.js';
 import * as gen from './arbitraries.js';
 
 const BAD_FRAME = { code: 'KVD_BAD_FRAME' };
-t.test('requests and responses that share a message come out one by one', async (t) => {
+t.test('requests and responses that share a message are decoded one by one', async (t) => {
   holds(
     t,
     fc.property(gen.clientHello, fc.array(gen.request), (hello, requests) => {
@@ -49,7 +49,7 @@ t.test('requests and responses that share a message come out one by one', async 
   );
 });
 
-t.test('watches and their messages come out unchanged among requests and responses', async (t) => {
+t.test('watches and watch messages round-trip when mixed with requests and responses', async (t) => {
   holds(
     t,
     fc.property(fc.array(gen.watchRequest), gen.request, (watches, request) => {
@@ -82,7 +82,7 @@ t.test('watches and their messages come out unchanged among requests and respons
   t.strictSame([...types].sort(), ['created', 'ended', 'events', 'progress'], 'all types are generated');
 });
 
-t.test('notes are the same after encoding and decoding', async (t) => {
+t.test('revision notes round-trip through encoding and decoding', async (t) => {
   holds(
     t,
     fc.property(gen.note, (note) => {
@@ -96,7 +96,7 @@ t.test('notes are the same after encoding and decoding', async (t) => {
   );
 });
 
-t.test('an event with the largest key, value and previous value fits a message', async (t) => {
+t.test('an event with the largest key, value and previous value fits in one message', async (t) => {
   const largest = {
     key: new Uint8Array(KEY_BYTES_MAX),
     value: new Uint8Array(VALUE_BYTES_MAX),
@@ -122,7 +122,7 @@ t.test('the longest key can be watched, a longer one cannot', async (t) => {
   t.strictSame(clientItems(encodeWatch(1, longer)), [['invalid watch', 1, 'KVD_TOO_LARGE']]);
 });
 
-t.test('the bytes of frames', async (t) => {
+t.test('frames encode to the expected bytes', async (t) => {
   const hello = { type: 'client-hello', protocolVersion: 1, clusterId: '', name: 'me' } as const;
   t.equal(hex(encodeClientHello(hello)), '940101c400a26d65');
   const command = encodeCommand({ type: 'open-session' });
@@ -167,57 +167,60 @@ t.test('the bytes of frames', async (t) => {
   );
 });
 
-t.test('an invalid request is passed on with its error, and the next ones are read', async (t) => {
-  const good = encodeRequest(3, {
-    type: 'get',
-    timeoutMs: 5,
-    consistency: 'stale',
-    key: utf8('a'),
-    revision: 0,
-  });
-  const items = (middle: string) => clientItems(Buffer.concat([good, unhex(middle), good])).slice(1, -1);
-  t.strictSame(items('93 02 09 95 02 05 01 c400 00'), [['invalid', 9, 'KVD_BAD_REQUEST']], 'an empty key');
-  t.strictSame(items(`93 02 09 95 02 05 01 c51001${'00'.repeat(4_097)} 00`), [
-    ['invalid', 9, 'KVD_TOO_LARGE'],
-  ]);
-  t.strictSame(
-    items('93 02 09 95 02 ce ffffffff 01 c40161 00'),
-    [['invalid', 9, 'KVD_BAD_REQUEST']],
-    'a timeout of years',
-  );
-  t.strictSame(
-    items('93 02 09 95 02 05 02 c40161 00'),
-    [['invalid', 9, 'KVD_BAD_REQUEST']],
-    'a third consistency',
-  );
-  t.strictSame(
-    items('93 02 09 93 01 05 c402 92ff'),
-    [['invalid', 9, 'KVD_BAD_REQUEST']],
-    'an invalid command',
-  );
-  t.strictSame(
-    items('93 02 09 94 02 05 01 c40161'),
-    [['invalid', 9, 'KVD_BAD_REQUEST']],
-    'a get of an older format',
-  );
-  t.strictSame(
-    items('93 02 09 97 05 05 00 c400 c400 91 01 00'),
-    [['invalid', 9, 'KVD_BAD_REQUEST']],
-    'half a position',
-  );
-  t.strictSame(items('93 02 09 81 a161 92 01 c0'), [['invalid', 9, 'KVD_BAD_REQUEST']], 'a map');
-  t.strictSame(items('93 02 09 cb 3ff0000000000000'), [['invalid', 9, 'KVD_BAD_REQUEST']], 'a float');
-  t.strictSame(items('93 02 09 91 63'), [['invalid', 9, 'KVD_BAD_REQUEST']], 'a request of the future');
-  t.strictSame(
-    items('96 03 07 c40161 c40162 00 01'),
-    [['invalid watch', 7, 'KVD_BAD_REQUEST']],
-    'a watch that says 1 for true',
-  );
-  const many = Buffer.concat(Array.from({ length: 257 }, () => unhex('93 02 09 c0')));
-  t.throws(() => clientItems(many), BAD_FRAME, 'hundreds of them end the connection');
-});
+t.test(
+  'an invalid request is reported with its error, and the following requests are still decoded',
+  async (t) => {
+    const good = encodeRequest(3, {
+      type: 'get',
+      timeoutMs: 5,
+      consistency: 'stale',
+      key: utf8('a'),
+      revision: 0,
+    });
+    const items = (middle: string) => clientItems(Buffer.concat([good, unhex(middle), good])).slice(1, -1);
+    t.strictSame(items('93 02 09 95 02 05 01 c400 00'), [['invalid', 9, 'KVD_BAD_REQUEST']], 'an empty key');
+    t.strictSame(items(`93 02 09 95 02 05 01 c51001${'00'.repeat(4_097)} 00`), [
+      ['invalid', 9, 'KVD_TOO_LARGE'],
+    ]);
+    t.strictSame(
+      items('93 02 09 95 02 ce ffffffff 01 c40161 00'),
+      [['invalid', 9, 'KVD_BAD_REQUEST']],
+      'a timeout of years',
+    );
+    t.strictSame(
+      items('93 02 09 95 02 05 02 c40161 00'),
+      [['invalid', 9, 'KVD_BAD_REQUEST']],
+      'a third consistency',
+    );
+    t.strictSame(
+      items('93 02 09 93 01 05 c402 92ff'),
+      [['invalid', 9, 'KVD_BAD_REQUEST']],
+      'an invalid command',
+    );
+    t.strictSame(
+      items('93 02 09 94 02 05 01 c40161'),
+      [['invalid', 9, 'KVD_BAD_REQUEST']],
+      'a get of an older format',
+    );
+    t.strictSame(
+      items('93 02 09 97 05 05 00 c400 c400 91 01 00'),
+      [['invalid', 9, 'KVD_BAD_REQUEST']],
+      'half a position',
+    );
+    t.strictSame(items('93 02 09 81 a161 92 01 c0'), [['invalid', 9, 'KVD_BAD_REQUEST']], 'a map');
+    t.strictSame(items('93 02 09 cb 3ff0000000000000'), [['invalid', 9, 'KVD_BAD_REQUEST']], 'a float');
+    t.strictSame(items('93 02 09 91 63'), [['invalid', 9, 'KVD_BAD_REQUEST']], 'a request of the future');
+    t.strictSame(
+      items('96 03 07 c40161 c40162 00 01'),
+      [['invalid watch', 7, 'KVD_BAD_REQUEST']],
+      'a watch that says 1 for true',
+    );
+    const many = Buffer.concat(Array.from({ length: 257 }, () => unhex('93 02 09 c0')));
+    t.throws(() => clientItems(many), BAD_FRAME, 'hundreds of them end the connection');
+  },
+);
 
-t.test('bytes that are no frame are refused', async (t) => {
+t.test('malformed frames are rejected', async (t) => {
   for (const [what, bytes] of [
     ['no array', '01'],
     ['half an item', '93 02 09 94 02 05'],
@@ -267,12 +270,12 @@ t.test('bytes that are no frame are refused', async (t) => {
   }
 });
 
-t.test('another protocol version is recognised, whatever follows its number', async (t) => {
+t.test('a different protocol version is detected, whatever follows the version number', async (t) => {
   t.throws(() => clientItems(unhex('93 01 02 c0')), { code: 'KVD_PROTOCOL_VERSION' });
   t.throws(() => serverItems(unhex('93 01 07 c0')), { code: 'KVD_PROTOCOL_VERSION' });
 });
 
-t.test('a long name in a hello is cut between two characters', async (t) => {
+t.test('a long name in a hello is truncated at a character boundary', async (t) => {
   const hello = { type: 'client-hello', protocolVersion: 1, clusterId: '' } as const;
   const name = (length: number) => encodeClientHello({ ...hello, name: 'é'.repeat(length) });
   t.equal(hex(name(200)), hex(name(128)));
@@ -280,21 +283,26 @@ t.test('a long name in a hello is cut between two characters', async (t) => {
   t.strictSame(clientItems(half), [['hello', { ...hello, name: 'a\uFFFD' }]], 'half a character is replaced');
 });
 
-t.test('replicas tell each other the long id of a lease, clients get its number', async (t) => {
-  const leaseId = 2n ** 62n + 5n;
-  const lease = leaseNumber(leaseId);
-  t.equal(lease, 2 ** 52 + 5);
-  t.equal(leaseNumber(2n ** 53n - 1n), Number.MAX_SAFE_INTEGER, 'a short id is the number');
-  const short = { key: utf8('a'), value: utf8('1'), createRevision: 1, modRevision: 1, version: 1, lease };
-  const page = (entry: Entry): Response => {
-    const one = { lease, ttlMs: 5, remainingMs: 4, keys: [], ...(entry.leaseId && { leaseId }) };
-    return entry.version > 1
-      ? { type: 'leases', leases: [one], more: false, revision: 1 }
-      : { type: 'page', entries: [entry], count: 1, next: null, revision: 1 };
-  };
-  for (const entry of [short, { ...short, version: 2 }]) {
-    const told = page({ ...entry, leaseId });
-    assert.deepStrictEqual(decodeAs(responseCodec, encodeAs(responseCodec, told), 'response'), told);
-    assert.deepStrictEqual(serverItems(Buffer.from(encodeResponse(1, told))), [['response', 1, page(entry)]]);
-  }
-});
+t.test(
+  'messages between replicas carry the 64-bit lease id, and clients receive the lease number',
+  async (t) => {
+    const leaseId = 2n ** 62n + 5n;
+    const lease = leaseNumber(leaseId);
+    t.equal(lease, 2 ** 52 + 5);
+    t.equal(leaseNumber(2n ** 53n - 1n), Number.MAX_SAFE_INTEGER, 'a short id is the number');
+    const short = { key: utf8('a'), value: utf8('1'), createRevision: 1, modRevision: 1, version: 1, lease };
+    const page = (entry: Entry): Response => {
+      const one = { lease, ttlMs: 5, remainingMs: 4, keys: [], ...(entry.leaseId && { leaseId }) };
+      return entry.version > 1
+        ? { type: 'leases', leases: [one], more: false, revision: 1 }
+        : { type: 'page', entries: [entry], count: 1, next: null, revision: 1 };
+    };
+    for (const entry of [short, { ...short, version: 2 }]) {
+      const told = page({ ...entry, leaseId });
+      assert.deepStrictEqual(decodeAs(responseCodec, encodeAs(responseCodec, told), 'response'), told);
+      assert.deepStrictEqual(serverItems(Buffer.from(encodeResponse(1, told))), [
+        ['response', 1, page(entry)],
+      ]);
+    }
+  },
+);

@@ -1,4 +1,4 @@
-/** Helpers for the tests of codecs: the items of a frame, and bytes as hex. */
+/** Helpers for codec tests: decoding a frame into its items, and converting bytes to and from hex. */
 import fc from 'fast-check';
 import type { Test } from 'tap';
 import { decodeClientFrame, decodeServerFrame } from '../src/requests/frame-codec.js';

@@ -1,4 +1,4 @@
-/** Random and damaged frames for the decoders of clients' and replicas' frames. */
+/** Fuzzes the decoders of client and server frames with random and corrupted input. */
 import { KvdError } from '../src/errors.js';
 import {
   decodeClientFrame,

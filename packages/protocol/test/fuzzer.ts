@@ -1,4 +1,4 @@
-/** Feeds decoders with random frames, and with valid ones that were damaged. */
+/** A fuzzer that feeds decoders random frames and corrupted copies of valid ones. */
 import fc from 'fast-check';
 import t from 'tap';
 
@@ -7,7 +7,8 @@ const FRAME_BYTES_MAX = 4_096;
 const HEAP_GROWTH_MAX = 64 * 1024 * 1024;
 const DEADLINE_MS = 20_000;
 /**
- * First bytes of long arrays, maps, strings, bytes and numbers, and the one byte that MessagePack never uses.
+ * The MessagePack type bytes of long arrays, maps, strings, binaries and numbers, and the one byte that MessagePack
+ * never uses.
  */
 const HEADERS = [
   0xc1, 0xc4, 0xc5, 0xc6, 0xcb, 0xcf, 0xd3, 0xd9, 0xdb, 0xdc, 0xdd, 0xde, 0xdf, 0x8f, 0x9f, 0xbf,
@@ -115,11 +116,11 @@ export interface FuzzTarget {
   readonly name: string;
   readonly valid: readonly Uint8Array[];
   readonly decoders: readonly ((frame: Uint8Array) => void)[];
-  /** Is this how a decoder refuses a frame? */
+  /** Returns true if `error` is the decoder's regular way to reject a frame. */
   readonly isRefusal: (error: unknown) => boolean;
 }
 
-/** Declares a test: every frame is read or refused, in bounded memory and time. */
+/** Declares a test that every frame is either decoded or rejected, in bounded memory and time. */
 export function fuzz({ name, valid, decoders, isRefusal }: FuzzTarget): void {
   t.test(`${FRAMES} ${name}: refused with a KvdError or read, in bounded memory and time`, async (t) => {
     t.comment(`FUZZ_SEED=${seed}`);

@@ -1,4 +1,4 @@
-/** fast-check generators of what messages are made of. */
+/** fast-check generators for the basic fields of messages. */
 import fc from 'fast-check';
 import type { Entry } from '../src/commands/commands.js';
 

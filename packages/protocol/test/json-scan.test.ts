@@ -1,4 +1,4 @@
-/** The JSON scanner agrees with the engine's own JSON, and has no limit of depth. */
+/** The JSON scanner agrees with the engine's built-in JSON, and has no nesting limit. */
 import fc from 'fast-check';
 import { test } from 'tap';
 import { canonicalJson, jsonDepth, jsonMembers, JsonText, op, parseRecordJson } from '../src/index.js';
@@ -37,7 +37,7 @@ const PIECES = [
   'nul',
 ];
 const piece = fc.constantFrom(...PIECES);
-/** Valid JSON, with up to two pieces put in or written over. */
+/** Valid JSON with up to two fragments inserted or overwritten. */
 const almostJson = fc
   .tuple(fc.json({ maxDepth: 5 }), fc.array(fc.tuple(fc.nat(), fc.nat(1), piece), { maxLength: 2 }))
   .map(([json, edits]) =>
@@ -75,7 +75,7 @@ test(`the scanner accepts and serializes what the engine does (SEED=${seed})`, a
   t.doesNotThrow(() => fc.assert(agrees, { seed, numRuns: 2_000 }));
 });
 
-test('a record with 200,000 levels is read', async (t) => {
+test('a record with 200,000 levels of nesting is parsed', async (t) => {
   const deep = '{"a":'.repeat(100_000) + nested(100_000) + '}'.repeat(100_000);
   const record = `{"deep":${deep},"marks":[1,[2]],"everyMs":5}`;
   t.equal(jsonDepth(record), 200_001);
@@ -84,7 +84,7 @@ test('a record with 200,000 levels is read', async (t) => {
   t.strictSame(parseRecordJson(record), { deep: { a: {} }, marks: [1, []], everyMs: 5 });
 });
 
-test('the data of a job has at most 1,000 levels, in whatever form it is given', async (t) => {
+test('job data is limited to 1,000 levels of nesting, in whatever form it is passed', async (t) => {
   const refused = { code: 'KVD_BAD_REQUEST', message: 'data has more than 1000 levels of nesting' };
   for (const form of [(text: string): unknown => new JsonText(text), JSON.parse]) {
     t.equal(op.enqueue('q', form(nested(1_000))).data.length, 2_000);

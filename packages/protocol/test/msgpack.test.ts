@@ -39,7 +39,7 @@ t.test('the library reads what the writer writes', async (t) => {
   );
 });
 
-t.test('reader and library read text of any length', async (t) => {
+t.test('the reader and the library read strings of any length', async (t) => {
   const writer = new MsgpackWriter();
   for (const length of [10, 11, 85, 86, 255, 256, 21_845, 21_846, 65_535, 65_536, 100_000]) {
     const text = 'x'.repeat(length);
@@ -93,7 +93,7 @@ t.test('finished messages are not overwritten by later ones', async (t) => {
   t.equal(writer.finish().length, 3_000_005);
 });
 
-t.test('the writer refuses numbers and texts that cannot be written', async (t) => {
+t.test('the writer rejects numbers and strings that it cannot encode', async (t) => {
   const writer = new MsgpackWriter();
   for (const number of [-1, 1.5, Number.NaN, 2 ** 53, Number.POSITIVE_INFINITY]) {
     t.throws(() => writer.uint(number), { code: 'KVD_INTERNAL' }, String(number));
@@ -101,7 +101,7 @@ t.test('the writer refuses numbers and texts that cannot be written', async (t) 
   t.throws(() => writer.str('12345', 4), { code: 'KVD_INTERNAL' });
 });
 
-t.test('a message for people is cut between two characters', async (t) => {
+t.test('a human-readable message is truncated at a character boundary', async (t) => {
   const writer = new MsgpackWriter();
   for (const [text, max, kept] of [
     ['aäö', 4, 'aä'],
@@ -114,7 +114,7 @@ t.test('a message for people is cut between two characters', async (t) => {
   }
 });
 
-t.test('a header that announces gigabytes is refused before anything is allocated', async (t) => {
+t.test('a header that declares gigabytes is rejected before anything is allocated', async (t) => {
   t.throws(() => reader('dd ffffffff').readArrayHeader(2 ** 32, 'list'), BAD_FRAME);
   t.throws(() => reader('c6 ffffffff').readBin('bytes', 2 ** 32), BAD_FRAME);
   t.throws(() => reader('db ffffffff').readStr('text', 2 ** 32), BAD_FRAME);
@@ -122,7 +122,7 @@ t.test('a header that announces gigabytes is refused before anything is allocate
   t.throws(() => reader('df ffffffff').skipValue('value'), BAD_FRAME);
 });
 
-t.test('a length above its bound is too large in a request, and a bad frame elsewhere', async (t) => {
+t.test('a length above its limit is KVD_TOO_LARGE in a request, and KVD_BAD_FRAME elsewhere', async (t) => {
   t.throws(() => reader('c4 05 0102030405').readBin('bytes', 4), BAD_FRAME);
   t.throws(() => reader('c4 05 0102030405', 'request').readBin('bytes', 4), TOO_LARGE);
   t.throws(() => reader('93 010203', 'request').readArrayHeader(2, 'list'), TOO_LARGE);
@@ -130,7 +130,7 @@ t.test('a length above its bound is too large in a request, and a bad frame else
   t.throws(() => reader('05', 'request').readUint('number', 4), BAD_REQUEST);
 });
 
-t.test('values of another type than expected are refused', async (t) => {
+t.test('values of an unexpected type are rejected', async (t) => {
   for (const [what, bytes] of [
     ['a negative number', 'ff'],
     ['a signed number', 'd3 0000000000000001'],
@@ -189,7 +189,7 @@ t.test('a million nested arrays are skipped without recursion', async (t) => {
   t.throws(() => reader('d4 01 00').skipValue('an extension'), BAD_FRAME);
 });
 
-t.test('a refusal says what is wrong and where', async (t) => {
+t.test('a decoding error states what is wrong and at which byte', async (t) => {
   const r = reader('92 01 a1 61');
   r.expectArray(2, 'pair');
   r.readUint('first');

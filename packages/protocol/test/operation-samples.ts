@@ -1,6 +1,6 @@
 /**
- * Samples of each operation of a transaction: its bytes, which never change, and its JSON. An operation without
- * samples does not compile.
+ * Samples of each transaction operation: its encoding, which never changes, and its JSON form. An operation without
+ * samples is a compile error.
  */
 import fc from 'fast-check';
 import type { Operations, TxnOperation, TxnOperationResult } from '../src/operations/operations.js';
@@ -10,15 +10,15 @@ import { entry, int64, ofType, record, uint, value } from './generators.js';
 export interface Sample<Op, Result> {
   readonly operations: readonly {
     readonly operation: Op;
-    /** As users write it, with its name. Absent: they cannot. */
+    /** The JSON form that users write, including the operation's name. Absent if there is none. */
     readonly json?: Readonly<Record<string, unknown>>;
-    /** In hex. Blanks are ignored. */
+    /** In hex. Spaces are ignored. */
     readonly bytes: string;
-    /** The lowest level of a command that has it. */
+    /** The lowest cluster version whose commands may contain the operation. */
     readonly level: number;
   }[];
   readonly results: readonly { readonly result: Result; readonly json: unknown; readonly bytes: string }[];
-  /** Any operation on some of these keys, which have few bytes, so that operations meet. */
+  /** Generates any such operation on some of `keys`. The keys are short, so that operations collide. */
   readonly any: (keys: fc.Arbitrary<Uint8Array>) => fc.Arbitrary<Op>;
   readonly anyResult: fc.Arbitrary<Result>;
 }

@@ -1,4 +1,7 @@
-/** Every operation of a transaction: its bytes, the commands that may contain it, its JSON and its manual. */
+/**
+ * Checks every transaction operation: its encoding, the commands that may contain it, its JSON form and its
+ * documentation.
+ */
 import { readFileSync } from 'node:fs';
 import t from 'tap';
 import { decodeCommand, encodeCommand } from '../src/commands/command-codec.js';
@@ -12,7 +15,9 @@ import { op, OPERATION_READERS, type TxnOperation } from '../src/operations/oper
 import { hex, unhex } from './frames.js';
 import { type AnySample, SAMPLES } from './operation-samples.js';
 
-/** A transaction with one operation, as members of each level write it: in hex, before and after it. */
+/**
+ * A transaction with one operation, as encoded at each cluster version: the hex bytes before and after the operation.
+ */
 const COMMANDS = [
   { level: 0, before: '97 0a 000000 90 91', after: '90' },
   { level: 1, before: '97 13 000000 90 91', after: '90' },
@@ -44,7 +49,7 @@ for (const [type, { operations, results }] of samples)
         const expected = unhex(`${before} ${bytes} ${after}`);
         if (own === level) t.equal(hex(command), hex(expected));
         if (own >= level) t.match(decodeCommand(expected), { success: [operation] }, `in level ${own}`);
-        // Members of the lower level refuse it. If this one did not, they would disagree.
+        // Members at the lower cluster version reject it. If this member accepted it, they would diverge.
         else t.throws(() => decodeCommand(expected), { code: 'KVD_BAD_REQUEST' }, `not in level ${own}`);
       }
       // oxlint-disable-next-line unicorn/no-thenable -- a list, which nobody awaits
@@ -58,7 +63,7 @@ for (const [type, { operations, results }] of samples)
     }
   });
 
-t.test('a job that cannot be stored is refused when it is made', async (t) => {
+t.test('a job that cannot be stored is rejected when it is created', async (t) => {
   const circle: Record<string, unknown> = {};
   circle['circle'] = circle;
   for (const make of [
@@ -77,13 +82,13 @@ t.test('a job that cannot be stored is refused when it is made', async (t) => {
   t.throws(() => op.enqueue('q', 1, { id: 'x'.repeat(1025) }), { code: 'KVD_TOO_LARGE' });
 });
 
-t.test('there are commands for the operations of every level', async (t) => {
+t.test('the command table covers the cluster version of every operation', async (t) => {
   const levels = samples.flatMap(([, { operations }]) => operations.map(({ level }) => level));
   t.ok(Math.max(...levels) <= Math.max(...COMMANDS.map(({ level }) => level)));
   t.ok(Math.max(...levels) <= LEVEL);
 });
 
-t.test('the manual has every operation', async (t) => {
+t.test('the manual documents every operation', async (t) => {
   const [wire, manual] = [page('internals/WIRE'), page('TRANSACTIONS')];
   for (const [type, { operations }] of samples)
     for (const { bytes } of operations) {

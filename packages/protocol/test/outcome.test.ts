@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { ERROR_CODES, ERRORS, outcomeOf } from '../src/index.js';
 
-test('"nothing was done" holds for one attempt, unless the state keeps the error', async (t) => {
+test('the outcome "not-done" holds only after a single attempt, unless the state machine stores the error', async (t) => {
   for (const code of ERROR_CODES) {
     t.equal(outcomeOf(code, false), ERRORS[code].outcome, `${code} after one attempt`);
     const isKept = code === 'KVD_FENCED' || code === 'KVD_IDEMPOTENCY_CONFLICT';

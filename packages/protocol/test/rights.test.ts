@@ -1,4 +1,7 @@
-/** What requests need, and whether a token has it. The state's own cases are in packages/store. */
+/**
+ * Authorization: the permissions that each request requires, and whether a token has them. The state machine's own
+ * cases are in packages/store.
+ */
 import t from 'tap';
 import { NO_ORIGIN } from '../src/commands/command-fields.js';
 import type { Command } from '../src/commands/commands.js';
@@ -19,7 +22,9 @@ function token(name: string, grants: readonly Grant[], admin = false): Principal
   return principalOf({ name, rights: { admin, grants } });
 }
 
-/** Session 7 and lease 70 belong to the one that asks, 8 and 80 to somebody else, 71 is from before. */
+/**
+ * Session 7 and lease 70 belong to the token 'writer', and 8 and 80 to another token. Lease 71 predates authentication.
+ */
 const owners: Owners = {
   ofSession: (session) =>
     new Map([
@@ -53,7 +58,7 @@ const put = (key: string): Command => ({ type: 'put', origin: NO_ORIGIN, key: ut
 const EVERYBODY = 'nobody elsewhere reader writer admin';
 const ANY_TOKEN = 'elsewhere reader writer admin';
 
-/** Every type of command; `satisfies` refuses a table without one. */
+/** Every command type. `satisfies` makes a missing type a compile error. */
 const COMMANDS = {
   'open-session': [{ type: 'open-session' }, ANY_TOKEN],
   'keep-alive': [{ type: 'keep-alive', session: 7 }, 'writer admin'],
@@ -193,12 +198,12 @@ const REQUESTS = {
   ],
 } as const satisfies { readonly [Type in Request['type']]: readonly [Request, string] };
 
-t.test('each type of command is for those who have the right', async (t) => {
+t.test('each command type is allowed only for tokens with the required permission', async (t) => {
   for (const [type, [command, who]] of Object.entries(COMMANDS))
     t.equal(allowed(needsOfCommand(command)), who, type);
 });
 
-t.test('each type of request is for those who have the right', async (t) => {
+t.test('each request type is allowed only for tokens with the required permission', async (t) => {
   for (const [type, [request, who]] of Object.entries(REQUESTS))
     t.equal(allowed(needsOfRequest(request)), who, type);
   t.equal(allowed(needsOfRequest({ ...how, type: 'auth', list: false })), EVERYBODY, 'who am I');
@@ -210,7 +215,7 @@ t.test('each type of request is for those who have the right', async (t) => {
   t.equal(allowed(needsOfWatch(range)), 'reader writer admin', 'watch');
 });
 
-t.test('a journal belongs to those who may write or read its entries', async (t) => {
+t.test('access to a journal requires write or read permission on its entries', async (t) => {
   const who = (access: 'read' | 'write', prefix: string) => token('someone', [grant(access, prefix)]);
   const may = (needs: readonly RequiredPermission[], asker: Principal) =>
     refusalOf(needs, asker, owners) === null;
@@ -228,24 +233,33 @@ t.test('a journal belongs to those who may write or read its entries', async (t)
   t.notOk(may(one, who('write', 'kvd/journal/ab/')));
 });
 
-t.test('who adds an entry or a job may write all keys of the journal or queue', async (t) => {
-  const may = (operation: TxnOperation, access: 'read' | 'write', prefix: string): boolean => {
-    const txn = { type: 'txn', origin: NO_ORIGIN, compares: [], success: [], failure: [operation] } as const;
-    return refusalOf(needsOfCommand(txn), token('someone', [grant(access, prefix)]), owners) === null;
-  };
-  for (const [operation, prefix] of [
-    [op.append('a', 'x'), 'kvd/journal/a/'],
-    [op.enqueue('a', 'x', { id: 'y' }), 'kvd/queue/a/'],
-  ] as const) {
-    t.ok(may(operation, 'write', prefix), prefix);
-    t.ok(may(operation, 'write', 'kvd/'));
-    for (const other of [`${prefix}0`, `${prefix}job/`, prefix.replace('a/', 'ab/')])
-      t.notOk(may(operation, 'write', other), other);
-    t.notOk(may(operation, 'read', prefix));
-  }
-});
+t.test(
+  'appending an entry or enqueuing a job requires write permission on all keys of the journal or queue',
+  async (t) => {
+    const may = (operation: TxnOperation, access: 'read' | 'write', prefix: string): boolean => {
+      const txn = {
+        type: 'txn',
+        origin: NO_ORIGIN,
+        compares: [],
+        success: [],
+        failure: [operation],
+      } as const;
+      return refusalOf(needsOfCommand(txn), token('someone', [grant(access, prefix)]), owners) === null;
+    };
+    for (const [operation, prefix] of [
+      [op.append('a', 'x'), 'kvd/journal/a/'],
+      [op.enqueue('a', 'x', { id: 'y' }), 'kvd/queue/a/'],
+    ] as const) {
+      t.ok(may(operation, 'write', prefix), prefix);
+      t.ok(may(operation, 'write', 'kvd/'));
+      for (const other of [`${prefix}0`, `${prefix}job/`, prefix.replace('a/', 'ab/')])
+        t.notOk(may(operation, 'write', other), other);
+      t.notOk(may(operation, 'read', prefix));
+    }
+  },
+);
 
-t.test('every part of a transaction counts (GHSA-rfx7-8w68-q57q, GHSA-x35m-3gp4-4fh5)', async (t) => {
+t.test('every part of a transaction is authorized (GHSA-rfx7-8w68-q57q, GHSA-x35m-3gp4-4fh5)', async (t) => {
   const txn = (parts: Partial<Extract<Command, { type: 'txn' }>>): string =>
     allowed(
       needsOfCommand({ type: 'txn', origin: NO_ORIGIN, compares: [], success: [], failure: [], ...parts }),
@@ -274,7 +288,7 @@ t.test('every part of a transaction counts (GHSA-rfx7-8w68-q57q, GHSA-x35m-3gp4-
   t.equal(txn({}), ANY_TOKEN, 'an empty transaction');
 });
 
-t.test('a range without an end needs more than a prefix (GHSA-xg4h-6gfc-h4m8)', async (t) => {
+t.test('an open-ended range requires more than a prefix permission (GHSA-xg4h-6gfc-h4m8)', async (t) => {
   const watch = (from: string, to: string): string =>
     allowed(needsOfWatch({ from: utf8(from), to: utf8(to) }));
   t.equal(watch('a/1', ''), 'admin');
@@ -284,12 +298,12 @@ t.test('a range without an end needs more than a prefix (GHSA-xg4h-6gfc-h4m8)', 
   t.equal(watch('a/1', 'a/2'), 'reader writer admin');
 });
 
-t.test('a lease from before the tokens is for those who may write all its keys', async (t) => {
+t.test('a lease that predates authentication requires write permission on all its keys', async (t) => {
   t.equal(allowed([{ type: 'lease', lease: 71 }]), 'writer admin');
   t.equal(allowed([{ type: 'lease', lease: 72 }]), 'admin');
 });
 
-t.test('ranges that meet cover a range together', async (t) => {
+t.test('adjacent ranges jointly cover a range', async (t) => {
   const prefix = (text: string) => ({ from: utf8(text), to: prefixEnd(utf8(text)) });
   const ranges = new KeyRanges([...['b', 'a', 'd', 'a/x'].map(prefix), { from: utf8('c'), to: utf8('cc') }]);
   t.ok(ranges.covers(utf8('a'), utf8('c')));
@@ -304,19 +318,22 @@ t.test('ranges that meet cover a range together', async (t) => {
   t.ok(new KeyRanges([]).isEmpty);
 });
 
-t.test('write-only is for changes that tell nothing of what the key held', async (t) => {
-  const ranges = [{ access: 'write-only', from: utf8('a'), to: utf8('b') }] as const;
-  const asker = principalOf({ name: 'someone', rights: { admin: false, grants: [] }, ranges });
-  const may = (command: Command): boolean => refusalOf(needsOfCommand(command), asker, owners) === null;
-  const txn = (operation: TxnOperation): Command => ({
-    type: 'txn',
-    origin: NO_ORIGIN,
-    compares: [],
-    success: [operation],
-    failure: [],
-  });
-  t.ok(may(put('a/1')));
-  t.notOk(may(put('b')));
-  t.notOk(may(txn({ type: 'get', key: utf8('a/1') })));
-  t.notOk(may(txn({ type: 'add', key: utf8('a/1'), delta: 1n })), 'its sum tells');
-});
+t.test(
+  'write-only permission allows only changes that reveal nothing about the previous value',
+  async (t) => {
+    const ranges = [{ access: 'write-only', from: utf8('a'), to: utf8('b') }] as const;
+    const asker = principalOf({ name: 'someone', rights: { admin: false, grants: [] }, ranges });
+    const may = (command: Command): boolean => refusalOf(needsOfCommand(command), asker, owners) === null;
+    const txn = (operation: TxnOperation): Command => ({
+      type: 'txn',
+      origin: NO_ORIGIN,
+      compares: [],
+      success: [operation],
+      failure: [],
+    });
+    t.ok(may(put('a/1')));
+    t.notOk(may(put('b')));
+    t.notOk(may(txn({ type: 'get', key: utf8('a/1') })));
+    t.notOk(may(txn({ type: 'add', key: utf8('a/1'), delta: 1n })), 'its sum tells');
+  },
+);

@@ -1,4 +1,4 @@
-/** The Sender, on a line and a clock that the test moves. */
+/** Tests the Sender with a fake connection and a clock that the test advances. */
 import { test } from 'tap';
 import {
   type Command,
@@ -75,7 +75,7 @@ function setUp() {
   return { sent, ends, clock, sender, begin, next, breakLine };
 }
 
-test('an idle client reports which answers have arrived, so that no results are kept for it', async (t) => {
+test('an idle client acknowledges the responses it received, so that no results are retained for it', async (t) => {
   const { sent, clock, sender, begin, next } = setUp();
   for (const { answer } of [begin(), begin(), begin()]) answer(DONE);
   sender.keepAlive(clock.nowMs);
@@ -86,7 +86,7 @@ test('an idle client reports which answers have arrived, so that no results are 
   t.match(begin().command, { origin: { sequence: 4 } }, 'the next mutation has the same number');
 });
 
-test('a client that is refused as overloaded reports once which answers have arrived', async (t) => {
+test('a client that is rejected as overloaded acknowledges the responses it received, once', async (t) => {
   const { sent, begin, next } = setUp();
   const [first, second, ...refused] = [begin(), begin(), begin(), begin(), begin(), begin()];
   const overload = (): void => refused.shift()?.answer(refusal('KVD_OVERLOADED'));
@@ -114,14 +114,14 @@ test('a request that never reached the cluster does not keep the session alive',
   t.match(begin().command, { type: 'open-session' });
 });
 
-test('a mutation whose line breaks is sent again with the same number', async (t) => {
+test('a mutation whose connection breaks is resent with the same sequence number', async (t) => {
   const { begin, next, breakLine } = setUp();
   const { command } = begin();
   breakLine();
   t.same(next().command, command);
 });
 
-test('a refusal after a lost attempt is checked with the cluster', async (t) => {
+test('a rejection after a lost attempt makes the client query the cluster for the outcome', async (t) => {
   const { ends, begin, next, breakLine } = setUp();
   begin();
   breakLine();
@@ -133,7 +133,7 @@ test('a refusal after a lost attempt is checked with the cluster', async (t) => 
   t.same(ends, [{ type: 'result', result: DONE }]);
 });
 
-test('an unknown outcome keeps its number unanswered until it is resolved', async (t) => {
+test('the sequence number of an unknown outcome stays unacknowledged until it is resolved', async (t) => {
   const { ends, clock, sender, begin } = setUp();
   begin();
   clock.nowMs += 5_000;

@@ -1,4 +1,4 @@
-/** How text and JSON are read in the forms in which people save them, and what the errors say. */
+/** Reading text and JSON in the encodings in which users save them, and the resulting error messages. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
@@ -28,20 +28,23 @@ const SAVED: Readonly<Record<string, Buffer>> = {
   'UTF-16 LE with CRLF': Buffer.from(`\uFEFF${TEXT.replaceAll('\n', '\r\n')}`, 'utf16le'),
 };
 
-t.test('a text is the same in all encodings and with all line ends, in pieces of any size', async (t) => {
-  for (const [how, bytes] of Object.entries(SAVED)) {
-    t.equal(readPlainText(bytes), TEXT, how);
-    for (let size = 1; size < bytes.length; size++) {
-      const text = new PlainText();
-      const pieces: Buffer[] = [];
-      for (let at = 0; at < bytes.length; at += size) pieces.push(text.push(bytes.subarray(at, at + size)));
-      const found = Buffer.concat([...pieces, text.end()]).toString();
-      if (found !== TEXT) t.equal(found, TEXT, `${how}, pieces of ${size}`);
+t.test(
+  'text is decoded identically in all encodings, with all line endings and in chunks of any size',
+  async (t) => {
+    for (const [how, bytes] of Object.entries(SAVED)) {
+      t.equal(readPlainText(bytes), TEXT, how);
+      for (let size = 1; size < bytes.length; size++) {
+        const text = new PlainText();
+        const pieces: Buffer[] = [];
+        for (let at = 0; at < bytes.length; at += size) pieces.push(text.push(bytes.subarray(at, at + size)));
+        const found = Buffer.concat([...pieces, text.end()]).toString();
+        if (found !== TEXT) t.equal(found, TEXT, `${how}, pieces of ${size}`);
+      }
     }
-  }
-  for (const short of ['', 'a', 'ab', '\n', '\r', 'ä'])
-    t.equal(readPlainText(Buffer.from(short)), short.replace('\r', '\n'));
-});
+    for (const short of ['', 'a', 'ab', '\n', '\r', 'ä'])
+      t.equal(readPlainText(Buffer.from(short)), short.replace('\r', '\n'));
+  },
+);
 
 t.test('bytes that are not text are refused with a reason and a remedy', async (t) => {
   const latin = (text: string) => Buffer.from(text, 'latin1');
@@ -67,7 +70,7 @@ t.test('bytes that are not text are refused with a reason and a remedy', async (
   }
 });
 
-t.test('text that is not JSON is refused with place and reason', async (t) => {
+t.test('invalid JSON is rejected with the position and the reason', async (t) => {
   const cases: [text: string, message: string | RegExp][] = [
     ['{“a”: 1}', 'line 1, column 2: “ is a typographic quote; JSON has "'],
     ["{'a': 1}", `line 1, column 2: ' is no quote of JSON; it has "`],
@@ -93,7 +96,7 @@ t.test('text that is not JSON is refused with place and reason', async (t) => {
   }
 });
 
-t.test('values are read one after the other, with their places', async (t) => {
+t.test('consecutive JSON values are read with their positions', async (t) => {
   const text = '{"a": "\\u00e9\\n", "b": [1.50, true, null, {}], "a": []}\n\n  "x"\n-1e3 ';
   const reader = new JsonReader(text);
   const found: unknown[] = [];
@@ -156,45 +159,57 @@ t.test('JsonReader accepts exactly what JSON.parse accepts', async (t) => {
   t.ok(taken > 500, `${taken} were JSON`);
 });
 
-t.test('writeJson writes what JSON can hold as it is, and refuses the rest by its path', async (t) => {
-  fc.assert(
-    fc.property(fc.jsonValue(), (value) => assert.deepStrictEqual(JSON.parse(writeJson(value, '')), value)),
-  );
-  class Point {
-    x = 1;
-  }
-  const loop: { inner: object } = { inner: {} };
-  loop.inner = [loop];
-  const long = new JsonText(' {"n": 12345678901234567890,\n"e":1e400}\n');
-  const given = { at: new Date(0), gone: undefined, bytes: Buffer.of(7), long, list: [Object.create(null)] };
-  t.equal(
-    writeJson(given, ''),
-    '{"at":"1970-01-01T00:00:00.000Z","bytes":{"type":"Buffer","data":[7]},' +
-      '"long":{"n": 12345678901234567890,\n"e":1e400},"list":[{}]}',
-  );
-  const rawJSON = (JSON as { rawJSON?: (text: string) => unknown }).rawJSON?.('12345678901234567890');
-  if (rawJSON !== undefined) t.equal(writeJson([rawJSON], ''), '[12345678901234567890]');
-  const wrong: [value: unknown, message: string][] = [
-    [undefined, 'data is not JSON: undefined'],
-    [{ a: [1, new Map()] }, 'data.a[1] is not JSON: Map'],
-    [{ a: { b: Number.NaN } }, 'data.a.b is not JSON: NaN'],
-    [[Number.NEGATIVE_INFINITY], 'data[0] is not JSON: -Infinity'],
-    [[1, undefined], 'data[1] is not JSON: undefined'],
-    [Array(1), 'data[0] is not JSON: undefined'],
-    [new Error('x'), 'data is not JSON: Error'],
-    [{ point: new Point() }, 'data.point is not JSON: Point'],
-    [{ n: 7n }, 'data.n is not JSON: bigint'],
-    [{ run: () => 1 }, 'data.run is not JSON: function'],
-    [{ at: new Date(Number.NaN) }, 'data.at is not JSON: an invalid date'],
-    [{ bytes: Uint8Array.of(1) }, 'data.bytes is not JSON: Uint8Array'],
-    [loop, 'data.inner[0] is not JSON: it contains itself'],
-  ];
-  for (const [value, message] of wrong)
-    t.throws(() => writeJson(value, 'data'), { code: 'KVD_BAD_REQUEST', message }, message);
-  t.throws(() => new JsonText('{"a":}'), { code: 'KVD_BAD_REQUEST', message: /^no JSON: line 1, column 6/ });
-});
+t.test(
+  'writeJson writes JSON-representable values unchanged, and rejects others with their path',
+  async (t) => {
+    fc.assert(
+      fc.property(fc.jsonValue(), (value) => assert.deepStrictEqual(JSON.parse(writeJson(value, '')), value)),
+    );
+    class Point {
+      x = 1;
+    }
+    const loop: { inner: object } = { inner: {} };
+    loop.inner = [loop];
+    const long = new JsonText(' {"n": 12345678901234567890,\n"e":1e400}\n');
+    const given = {
+      at: new Date(0),
+      gone: undefined,
+      bytes: Buffer.of(7),
+      long,
+      list: [Object.create(null)],
+    };
+    t.equal(
+      writeJson(given, ''),
+      '{"at":"1970-01-01T00:00:00.000Z","bytes":{"type":"Buffer","data":[7]},' +
+        '"long":{"n": 12345678901234567890,\n"e":1e400},"list":[{}]}',
+    );
+    const rawJSON = (JSON as { rawJSON?: (text: string) => unknown }).rawJSON?.('12345678901234567890');
+    if (rawJSON !== undefined) t.equal(writeJson([rawJSON], ''), '[12345678901234567890]');
+    const wrong: [value: unknown, message: string][] = [
+      [undefined, 'data is not JSON: undefined'],
+      [{ a: [1, new Map()] }, 'data.a[1] is not JSON: Map'],
+      [{ a: { b: Number.NaN } }, 'data.a.b is not JSON: NaN'],
+      [[Number.NEGATIVE_INFINITY], 'data[0] is not JSON: -Infinity'],
+      [[1, undefined], 'data[1] is not JSON: undefined'],
+      [Array(1), 'data[0] is not JSON: undefined'],
+      [new Error('x'), 'data is not JSON: Error'],
+      [{ point: new Point() }, 'data.point is not JSON: Point'],
+      [{ n: 7n }, 'data.n is not JSON: bigint'],
+      [{ run: () => 1 }, 'data.run is not JSON: function'],
+      [{ at: new Date(Number.NaN) }, 'data.at is not JSON: an invalid date'],
+      [{ bytes: Uint8Array.of(1) }, 'data.bytes is not JSON: Uint8Array'],
+      [loop, 'data.inner[0] is not JSON: it contains itself'],
+    ];
+    for (const [value, message] of wrong)
+      t.throws(() => writeJson(value, 'data'), { code: 'KVD_BAD_REQUEST', message }, message);
+    t.throws(() => new JsonText('{"a":}'), {
+      code: 'KVD_BAD_REQUEST',
+      message: /^no JSON: line 1, column 6/,
+    });
+  },
+);
 
-t.test('members of a name are kept as text', async (t) => {
+t.test('object members with a given name are kept as raw JSON text', async (t) => {
   const text = '{"a":[{"data":{"data":1e400}},{"d\\u0061ta": 10000000000000000001 }],"n":[1.5,null,"x"]}';
   t.strictSame(parseJsonKeeping('data', text), {
     a: [{ data: new JsonText('{"data":1e400}') }, { data: new JsonText('10000000000000000001') }],

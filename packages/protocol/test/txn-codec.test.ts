@@ -31,14 +31,15 @@ const deleteRange = (from: string, to: string): TxnOperation => ({
 });
 
 /**
- * A transaction whose first branch is `operations`, all in hex. For transactions that the encoder refuses.
+ * Builds a transaction from its compares and its success branch, both in hex. For transactions that the encoder
+ * rejects.
  */
 const raw = (compares: string, success: string) => unhex(`970a000000 ${compares} ${success} 90`);
 
 const isProper = ({ from, to }: Extract<TxnOperation, { type: 'delete-range' }>): boolean =>
   to.length === 0 || Buffer.compare(from, to) < 0;
 
-/** What a client without checks would send: operations that were encoded one by one. */
+/** The bytes that a client without validation would send: operations that were encoded one by one. */
 function unchecked(branch: readonly TxnOperation[]): Uint8Array {
   const one = (op: TxnOperation) =>
     hex(encodeCommand(txn({ success: [op] }))).slice('970a0000009091'.length, -2);
@@ -62,7 +63,7 @@ const nearKey = fc
   .array(fc.constantFrom(0x61, 0x62, 0x63), { minLength: 1, maxLength: 2 })
   .map((codes) => Uint8Array.from(codes));
 
-t.test('a branch may add several entries to a journal, but not delete a range of it as well', async (t) => {
+t.test('a branch may append several entries to a journal, but not also delete a range of it', async (t) => {
   const append = { type: 'append', journal: 'j', value: utf8('1') } as const;
   const fits = txn({
     success: [append, put('a'), append, { ...append, journal: 'k' }, put('kvd/journal/j/1')],
@@ -73,19 +74,19 @@ t.test('a branch may add several entries to a journal, but not delete a range of
 });
 
 t.test(
-  'a branch that changes a key twice is refused on both sides, every other one goes through',
+  'a branch that modifies a key twice is rejected by both encoder and decoder, and any other is accepted',
   async (t) => {
     let refused = 0;
     let accepted = 0;
     const branches = fc
-      // Operations of later levels are in commands of another form.
+      // Operations of later cluster versions use a different command format.
       .array(
         operation(nearKey).filter((op) => levelOfOperation(op) === 0),
         { maxLength: 5 },
       )
       // A range that ends before it begins changes nothing, but is still refused where it overlaps others.
       .filter((branch) => branch.every((op) => op.type !== 'delete-range' || isProper(op)))
-      // Five ranges are too many for a command of the first level, whether they overlap or not.
+      // Five ranges are too many for a command of the first cluster version, whether or not they overlap.
       .filter((branch) => branch.filter((op) => op.type === 'delete-range').length < 5);
     holds(
       t,
@@ -100,7 +101,7 @@ t.test(
         assert.throws(() => encodeCommand(command), BAD_REQUEST);
         assert.throws(() => encodeCommand(txn({ failure: branch })), BAD_REQUEST);
         assert.throws(() => decodeCommand(unchecked(branch)), BAD_REQUEST);
-        // The branches may change the same keys, because only one is done.
+        // The two branches may modify the same keys, because only one is executed.
         for (const op of branch) encodeCommand(txn({ success: [op], failure: [op] }));
       }),
       { numRuns: 1_000 },
@@ -109,7 +110,7 @@ t.test(
   },
 );
 
-t.test('ranges that touch do not overlap, those without an end do', async (t) => {
+t.test('adjacent ranges do not overlap, but open-ended ones do', async (t) => {
   const goes = (...success: TxnOperation[]) => t.doesNotThrow(() => encodeCommand(txn({ success })));
   const refused = (...success: TxnOperation[]) =>
     t.throws(() => encodeCommand(txn({ success })), BAD_REQUEST);
@@ -127,7 +128,7 @@ t.test('ranges that touch do not overlap, those without an end do', async (t) =>
   goes({ type: 'delete-range', from: Uint8Array.of(0x7f), to: Uint8Array.of(0x80) }, high);
 });
 
-t.test('the bytes of a transaction', async (t) => {
+t.test('a transaction encodes to the expected bytes', async (t) => {
   const compares: Compare[] = [
     { key: utf8('a'), target: 'exists', exists: false },
     { key: utf8('a'), target: 'value', comparison: '<', value: utf8('x') },
@@ -158,7 +159,7 @@ t.test('the bytes of a transaction', async (t) => {
   t.strictSame((decode(bytes) as unknown[]).slice(0, 4), numbers, 'another implementation reads the same');
 });
 
-t.test('a transaction that is not valid is a bad request', async (t) => {
+t.test('an invalid transaction is rejected as a bad request', async (t) => {
   for (const [what, compares, success] of [
     ['a compare of a target of the future', '91 94 c40161 07 01 01', '90'],
     ['a compare of target 0', '91 94 c40161 00 01 01', '90'],
@@ -185,7 +186,7 @@ t.test('a transaction that is not valid is a bad request', async (t) => {
   t.throws(() => encodeCommand(txn({ success: [put('')] })), BAD_REQUEST, 'an empty key');
 });
 
-t.test('a transaction at its bounds is allowed, one above is too large', async (t) => {
+t.test('a transaction at its limits is accepted, and one above them is rejected as too large', async (t) => {
   const many = (count: number) => Array.from({ length: count }, (_, i) => put(`k${i}`));
   const compares = (count: number): Compare[] =>
     Array.from({ length: count }, () => ({ key: utf8('a'), target: 'exists', exists: true }));
@@ -219,7 +220,7 @@ t.test('a transaction at its bounds is allowed, one above is too large', async (
   t.throws(() => encodeCommand(txn({ success: big })), TOO_LARGE, 'more than a request may have');
 });
 
-t.test('a number of 64 bits has one decimal form', async (t) => {
+t.test('a 64-bit integer has exactly one decimal form', async (t) => {
   holds(
     t,
     fc.property(fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }), (n) => {
@@ -232,7 +233,7 @@ t.test('a number of 64 bits has one decimal form', async (t) => {
   t.equal(parseInt64('0'), 0n);
 });
 
-t.test('a put that keeps a lease makes another type of command, which older versions refuse', (t) => {
+t.test('a put that keeps its lease uses a different command type, which older versions reject', (t) => {
   const keeping = { ...put('a'), keepLease: true } as TxnOperation;
   const [plain, kept] = [put('a'), keeping].map((each) => encodeCommand(txn({ failure: [each] })));
   assert.ok(plain !== undefined && kept !== undefined);
@@ -255,49 +256,52 @@ t.test('a put that keeps a lease makes another type of command, which older vers
   t.end();
 });
 
-t.test('more ranges than older releases take make another type of command, of level 5', (t) => {
-  const deletions = Array.from({ length: 5 }, (_, i) => deleteRange(`${i}a`, `${i}b`));
-  const range = { from: utf8('a'), to: utf8('b') };
-  const compares = Array.from(
-    { length: 257 },
-    () => ({ ...range, target: 'count', comparison: '=', number: 2 }) as const,
-  );
-  const wrap = (command: Uint8Array): Uint8Array =>
-    encodeCommand({
-      type: 'keyed',
-      idempotencyKey: utf8('k'),
-      command: encodeCommand({ type: 'noted', principal: 'me', reason: '', command }),
-    });
-  for (const [parts, type, level] of [
-    [{ success: deletions.slice(1), failure: deletions.slice(1) }, 10, 0],
-    [{ success: deletions }, 28, 5],
-    [{ failure: deletions }, 28, 5],
-    [{ ranges: compares.slice(0, 8) }, 26, 4],
-    [{ ranges: compares.slice(0, 9) }, 28, 5],
-    [{ ranges: compares.slice(0, 256) }, 28, 5],
-  ] as const) {
-    const bytes = encodeCommand(txn(parts));
-    t.equal(bytes[1], type);
-    t.match(decodeCommand(bytes), parts);
-    t.same([bytes, wrap(bytes)].map(levelOfCommand), [level, level]);
-  }
-  t.throws(() => encodeCommand(txn({ ranges: compares })), TOO_LARGE);
-  const twice = [...deletions, deleteRange('0', '0ab')];
-  t.throws(() => encodeCommand(txn({ success: twice })), BAD_REQUEST, 'two ranges share a key');
-  t.throws(
-    () => encodeCommand(txn({ success: [...deletions, put('3a')] })),
-    BAD_REQUEST,
-    'a range has the key',
-  );
-  t.equal(
-    encodeCommand(txn({ success: [...deletions, put('3b')] }))[1],
-    28,
-    'a key behind the end is not in it',
-  );
-  t.end();
-});
+t.test(
+  'a transaction with more ranges than older releases accept uses a different command type, of cluster version 5',
+  (t) => {
+    const deletions = Array.from({ length: 5 }, (_, i) => deleteRange(`${i}a`, `${i}b`));
+    const range = { from: utf8('a'), to: utf8('b') };
+    const compares = Array.from(
+      { length: 257 },
+      () => ({ ...range, target: 'count', comparison: '=', number: 2 }) as const,
+    );
+    const wrap = (command: Uint8Array): Uint8Array =>
+      encodeCommand({
+        type: 'keyed',
+        idempotencyKey: utf8('k'),
+        command: encodeCommand({ type: 'noted', principal: 'me', reason: '', command }),
+      });
+    for (const [parts, type, level] of [
+      [{ success: deletions.slice(1), failure: deletions.slice(1) }, 10, 0],
+      [{ success: deletions }, 28, 5],
+      [{ failure: deletions }, 28, 5],
+      [{ ranges: compares.slice(0, 8) }, 26, 4],
+      [{ ranges: compares.slice(0, 9) }, 28, 5],
+      [{ ranges: compares.slice(0, 256) }, 28, 5],
+    ] as const) {
+      const bytes = encodeCommand(txn(parts));
+      t.equal(bytes[1], type);
+      t.match(decodeCommand(bytes), parts);
+      t.same([bytes, wrap(bytes)].map(levelOfCommand), [level, level]);
+    }
+    t.throws(() => encodeCommand(txn({ ranges: compares })), TOO_LARGE);
+    const twice = [...deletions, deleteRange('0', '0ab')];
+    t.throws(() => encodeCommand(txn({ success: twice })), BAD_REQUEST, 'two ranges share a key');
+    t.throws(
+      () => encodeCommand(txn({ success: [...deletions, put('3a')] })),
+      BAD_REQUEST,
+      'a range has the key',
+    );
+    t.equal(
+      encodeCommand(txn({ success: [...deletions, put('3b')] }))[1],
+      28,
+      'a key behind the end is not in it',
+    );
+    t.end();
+  },
+);
 
-t.test('compares of ranges make another type of command, of level 4', (t) => {
+t.test('range compares use a different command type, of cluster version 4', (t) => {
   const range = { from: utf8('a'), to: utf8('b') };
   const ranges: RangeCompare[] = [
     { ...range, target: 'mod-revision', comparison: '<', number: 300 },

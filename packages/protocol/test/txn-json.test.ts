@@ -1,4 +1,4 @@
-/** The JSON of transactions, and of results, entries and events. */
+/** The JSON forms of transactions, results, entries and events. */
 /* oxlint-disable unicorn/no-thenable -- the `then` of a transaction in JSON is a list, which nobody awaits */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
@@ -22,7 +22,7 @@ import { holds, utf8 } from './frames.js';
 const BAD_REQUEST = 'KVD_BAD_REQUEST';
 const TOO_LARGE = 'KVD_TOO_LARGE';
 
-t.test('base64 in lines, for URLs and without padding is taken', async (t) => {
+t.test('line-wrapped, URL-safe and unpadded base64 is accepted', async (t) => {
   const put = (valueBase64: string) =>
     parseTxnJson(JSON.stringify({ then: [{ put: { key: 'a', valueBase64 } }] }));
   const wanted = put('+/8A+/8A+/8=');
@@ -32,7 +32,7 @@ t.test('base64 in lines, for URLs and without padding is taken', async (t) => {
     t.throws(() => put(wrong), { code: BAD_REQUEST }, wrong);
 });
 
-t.test('every condition and every operation', async (t) => {
+t.test('every condition and every operation is parsed', async (t) => {
   const json = {
     if: [
       { key: 'a', exists: false },
@@ -96,7 +96,7 @@ t.test('every condition and every operation', async (t) => {
   });
 });
 
-t.test('a condition may be about all keys of a prefix or range, or how many there are', async (t) => {
+t.test('a condition may apply to all keys of a prefix or range, or to their count', async (t) => {
   const get = { then: [{ get: { key: 'a' } }] };
   const conditions = [
     { prefix: 'p/', modRevision: 7, op: '<' },
@@ -123,7 +123,7 @@ t.test('a condition may be about all keys of a prefix or range, or how many ther
   }
 });
 
-t.test('mistakes are refused with their place', async (t) => {
+t.test('invalid input is rejected with its JSON path', async (t) => {
   const then = (...operations: unknown[]) => ({ then: operations });
   const when = (compare: unknown) => ({ if: [compare], then: [{ get: { key: 'a' } }] });
   const cases: [json: unknown, message: RegExp, code?: string][] = [
@@ -195,7 +195,7 @@ t.test('mistakes are refused with their place', async (t) => {
   t.throws(() => parseTxnJson('{"then":'), { code: BAD_REQUEST, message: /^the transaction is no JSON: / });
 });
 
-t.test('any JSON is refused or gives a transaction that can be sent', async (t) => {
+t.test('arbitrary JSON is either rejected or yields a transaction that can be sent', async (t) => {
   const fragment = fc.letrec((tie) => ({
     json: fc.oneof(
       { depthSize: 'small' },
@@ -241,7 +241,7 @@ t.test('any JSON is refused or gives a transaction that can be sent', async (t) 
   t.ok(taken > 10, `${taken} of them were transactions`);
 });
 
-/** Null when the transaction is refused, as a user's may be. Any other error fails the test. */
+/** Returns null if the transaction is rejected as invalid user input. Any other error fails the test. */
 function encodedOrRefused(json: unknown): Uint8Array | null {
   try {
     return encodeCommand({ type: 'txn', origin: NO_ORIGIN, ...readTxnJson(json) });
@@ -254,7 +254,7 @@ function encodedOrRefused(json: unknown): Uint8Array | null {
 const entry = { key: utf8('a'), value: utf8('1'), createRevision: 3, modRevision: 12, version: 4, lease: 0 };
 const shown = { key: 'a', value: '1', createRevision: 3, modRevision: 12, version: 4 };
 
-t.test('entries and events', async (t) => {
+t.test('entries and events are converted to JSON', async (t) => {
   t.equal(JSON.stringify(entryJson(entry)), JSON.stringify(shown), 'the order is that of the documents');
   t.same(entryJson({ ...entry, lease: 131_072 }, true), {
     key: 'a',
@@ -273,7 +273,7 @@ t.test('entries and events', async (t) => {
   });
 });
 
-t.test('a revision with its note, without the fields that are not set', async (t) => {
+t.test('a revision is converted to JSON with its note, omitting unset fields', async (t) => {
   const silent = { wallMs: 0, session: 0, sequence: 0, idempotencyKey: utf8(''), principal: '', reason: '' };
   t.same(revisionJson({ revision: 12, note: silent, events: [] }), {
     revision: 12,
@@ -294,7 +294,7 @@ t.test('a revision with its note, without the fields that are not set', async (t
   t.match(revisionJson({ revision: 1, note: never, events: [] }), { time: '+275760-09-13T00:00:00.000Z' });
 });
 
-t.test('results and outcomes', async (t) => {
+t.test('results and outcomes are converted to JSON', async (t) => {
   const results = [
     { type: 'put' },
     { type: 'added', value: 2n ** 62n },
@@ -324,7 +324,7 @@ t.test('results and outcomes', async (t) => {
   });
 });
 
-t.test('ids of operations and leases', async (t) => {
+t.test('operation ids and lease ids are parsed, and invalid ones are rejected', async (t) => {
   t.same(parseOperationId('65536.7'), { session: 65_536, sequence: 7 });
   for (const bad of ['', '1', '1.', '.1', '0.1', '1.0', '1.1.1', ' 1.1', '1.1e3', '9999999999999999.1'])
     t.equal(parseOperationId(bad), null, bad);

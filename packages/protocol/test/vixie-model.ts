@@ -1,6 +1,6 @@
 /**
- * A model of the Vixie cron daemon for tests: it wakes up every minute, reads the wall clock and decides whether to run a
- * job. It is slow and plain on purpose, and shares no code with the product.
+ * A reference model of the Vixie cron daemon for tests: it wakes up every minute, reads the wall clock and decides
+ * whether to run a job. It is deliberately slow and simple, and shares no code with the product.
  */
 export const MINUTE_MS = 60_000;
 

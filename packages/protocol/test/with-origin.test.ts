@@ -1,4 +1,4 @@
-/** Putting an origin into an encoded command. */
+/** Setting the origin (session and sequence number) of an already encoded command. */
 import { decodeCommand, encodeCommand, NO_ORIGIN, REQUEST_BYTES_MAX, withOrigin } from '@kvd/protocol';
 import t from 'tap';
 
@@ -27,11 +27,11 @@ t.test('the bytes are the same as when the command is encoded with the origin', 
   }
 });
 
-t.test('a command without an origin gets none', async (t) => {
+t.test('setting an origin throws for a command type that has none', async (t) => {
   t.throws(() => withOrigin(encodeCommand({ type: 'keep-alive', session: 1 }), origin));
 });
 
-t.test('a command that its origin makes too large is refused', async (t) => {
+t.test('a command that becomes too large with its origin is rejected', async (t) => {
   const rest = (valueBytes: number) =>
     encodeCommand({
       type: 'txn',

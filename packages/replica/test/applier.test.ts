@@ -8,7 +8,10 @@ import { ApplyError } from '../src/state/apply-failure.js';
 
 type Loading = 'nothing to load' | 'loaded at once' | 'loaded later';
 
-/** Applies these slots, the first one first, and returns their order. `ended` resolves with the last one. */
+/**
+ * Applies one slot for each element of `loading`, starting with the first, and returns the order in which they were
+ * applied. `ended` resolves when the last one is applied.
+ */
 function applied(loading: readonly Loading[]): { readonly slots: Slot[]; readonly ended: Promise<void> } {
   const slots: Slot[] = [];
   let end = (): void => {};
@@ -47,7 +50,7 @@ function applied(loading: readonly Loading[]): { readonly slots: Slot[]; readonl
   return { slots, ended };
 }
 
-test('slots are applied in order and each once, whenever what they read is there', async (t) => {
+test('slots are applied in order and exactly once, regardless of when their data is loaded', async (t) => {
   const kinds = ['nothing to load', 'loaded at once', 'loaded later'] as const;
   for (const first of kinds)
     for (const second of kinds)
@@ -59,7 +62,7 @@ test('slots are applied in order and each once, whenever what they read is there
       }
 });
 
-test('a slot at which apply threw is tried again only after the slots before it are flushed', async (t) => {
+test('a slot whose apply threw is retried only after the preceding slots are flushed', async (t) => {
   const durableAtAttempts: Slot[] = [];
   const state = {
     appliedThrough: 0,

@@ -49,7 +49,7 @@ test('a single command does not wait', (t) => {
   t.end();
 });
 
-test('while a slot is under way, fewer commands than it holds wait, and as many do not', (t) => {
+test('while a slot is in flight, new commands wait until there are as many as it holds', (t) => {
   const leader = new Leader();
   leader.take(3);
   leader.propose();
@@ -60,7 +60,7 @@ test('while a slot is under way, fewer commands than it holds wait, and as many 
   t.end();
 });
 
-test('commands that waited are proposed when the slot ends', (t) => {
+test('waiting commands are proposed when the in-flight slot is applied', (t) => {
   const leader = new Leader();
   leader.take(3);
   const proposed = leader.propose();
@@ -71,7 +71,7 @@ test('commands that waited are proposed when the slot ends', (t) => {
   t.end();
 });
 
-test('a slot that got another value gives its requests back and delays nothing', (t) => {
+test('a slot in which another value was chosen returns its requests and delays nothing', (t) => {
   const leader = new Leader();
   leader.take(3);
   const { slot } = leader.propose();
@@ -81,7 +81,7 @@ test('a slot that got another value gives its requests back and delays nothing',
   t.end();
 });
 
-test('slots that came with a snapshot delay nothing', (t) => {
+test('slots that were skipped by a snapshot delay nothing', (t) => {
   const leader = new Leader();
   leader.take(3);
   const { slot } = leader.propose();
@@ -91,8 +91,8 @@ test('slots that came with a snapshot delay nothing', (t) => {
   t.end();
 });
 
-/** A slot that was proposed and lost may stay empty for as long as nobody proposes there. */
-test('batches of an ended leadership do not delay the next one', (t) => {
+/** A slot whose proposal was lost may stay empty until some leader proposes in it. */
+test('batches from a previous leadership do not delay the next one', (t) => {
   const leader = new Leader();
   leader.take(3);
   const lost = leader.propose();
@@ -110,7 +110,7 @@ test('batches of an ended leadership do not delay the next one', (t) => {
   t.end();
 });
 
-test('a batch that was overtaken did nothing, whoever chose it, and its requests are given back', (t) => {
+test('a superseded batch has no effect, whichever leader got it chosen, and its requests are returned', (t) => {
   const leader = new Leader();
   leader.take(3);
   const proposed = leader.propose();
@@ -119,7 +119,7 @@ test('a batch that was overtaken did nothing, whoever chose it, and its requests
   t.end();
 });
 
-test('a batch of an earlier leadership of ours is not taken for a later one', (t) => {
+test('a batch from an earlier leadership of the same replica is not mistaken for a later one', (t) => {
   const leader = new Leader();
   leader.take(2);
   const earlier = leader.propose();

@@ -1,4 +1,4 @@
-/** When a slow leader hands over, and to whom, and that leadership does not go round in circles. */
+/** When a slow leader transfers leadership, to which peer, and that leadership does not flap. */
 import { test } from 'tap';
 import { LeaderHealth, type PeerHealth } from '../src/leadership/leader-health.js';
 
@@ -15,7 +15,7 @@ interface Move {
   readonly afterMs: number;
 }
 
-/** Returns the first hand-over within `ms`. */
+/** Returns the first leadership transfer within `ms`. */
 function run(health: LeaderHealth, ms: number, own: number | null, peers = FAST): Move | null {
   for (let afterMs = DT; afterMs <= ms; afterMs += DT) {
     const to = health.tick(DT, own, peers);
@@ -24,20 +24,20 @@ function run(health: LeaderHealth, ms: number, own: number | null, peers = FAST)
   return null;
 }
 
-/** A leader that has led long enough to hand over. */
+/** A leader that has led long enough to be allowed to transfer leadership. */
 function settled(patienceMs?: number): LeaderHealth {
   const health = new LeaderHealth(patienceMs);
   run(health, HOLD_MS, 3);
   return health;
 }
 
-test('a leader that is much slower than its peers for five seconds hands over to the fastest', (t) => {
+test('a leader that is much slower than its peers for five seconds transfers leadership to the fastest', (t) => {
   const health = settled();
   t.same(run(health, 60_000, 300), { to: 2, afterMs: 5_000 });
   t.end();
 });
 
-test('a leader that is slow only for shorter times keeps leadership, however often it is', (t) => {
+test('a leader that is slow only for shorter periods keeps leadership, however often that happens', (t) => {
   const health = settled();
   for (let round = 0; round < 100; round += 1) {
     t.equal(run(health, 4_900, 10_000), null);
@@ -64,7 +64,7 @@ test('a leader is slow only if it is five times and fifty milliseconds slower', 
   t.end();
 });
 
-test('if half of the others are as slow, leadership stays', (t) => {
+test('leadership is not transferred if half of the peers are equally slow', (t) => {
   t.equal(run(settled(), 60_000, 300, [peer(2, 3), peer(3, 290)]), null);
   const four = [peer(2, 3), peer(3, 4), peer(4, 290), peer(5, 310)];
   t.equal(run(settled(), 60_000, 300, four), null);
@@ -83,7 +83,7 @@ test('a peer without a recent report is not counted and does not get leadership'
   t.end();
 });
 
-test('the next leader has caught up; among equals it has less to learn', (t) => {
+test('the transfer target must be caught up, and the smaller lag breaks ties', (t) => {
   t.equal(run(settled(), 60_000, 300, [peer(2, 3, 5_000), peer(3, 4, 10)])?.to, 3);
   t.equal(run(settled(), 60_000, 300, [peer(2, 3, 20), peer(3, 3, 10)])?.to, 3);
   t.equal(run(settled(), 60_000, 300, [peer(2, 3, 20), peer(3, 4, 10)])?.to, 2);
@@ -100,14 +100,14 @@ test('a new leader keeps leadership for a minute, however slow it is', (t) => {
   t.end();
 });
 
-test('a hand-over that failed is tried again after a minute', (t) => {
+test('a failed leadership transfer is retried after a minute', (t) => {
   const health = settled();
   run(health, 5_000, 300);
   for (let i = 0; i < 5; i += 1) t.same(run(health, 600_000, 300), { to: 2, afterMs: HOLD_MS });
   t.end();
 });
 
-test('leadership that comes back soon stays twice as long each time, and later as long as at first', (t) => {
+test('the hold time doubles each time leadership returns soon, and resets after a long absence', (t) => {
   const health = settled();
   t.equal(run(health, 60_000, 300)?.to, 2);
   for (const holdMs of [2 * HOLD_MS, 4 * HOLD_MS, 8 * HOLD_MS, 16 * HOLD_MS]) {
@@ -119,7 +119,7 @@ test('leadership that comes back soon stays twice as long each time, and later a
   t.end();
 });
 
-test('an election that it did not ask for does not count as coming back', (t) => {
+test('an election that the replica did not initiate does not increase the hold time', (t) => {
   const health = settled();
   run(health, 10_000, null);
   t.same(run(health, 600_000, 300), { to: 2, afterMs: HOLD_MS + DT });
@@ -149,7 +149,7 @@ test('if leading makes every replica slow, leadership moves less and less often'
   t.end();
 });
 
-test('all times scale with the given patience; 0 means never', (t) => {
+test('all times scale with the configured timeout, and 0 disables transfers', (t) => {
   t.same(run(new LeaderHealth(500), 60_000, 300), { to: 2, afterMs: 6_000 + DT });
   t.equal(run(new LeaderHealth(0), 600_000, 300), null);
   t.end();

@@ -1,4 +1,4 @@
-/** What a leader does about the members, and what it does not. The test plays the rest of the replica. */
+/** Which membership changes a leader makes, and which it does not. The tests mock the rest of the replica. */
 import {
   type Configuration,
   type ConfigurationAt,
@@ -44,7 +44,7 @@ function configurationOf(
   return { clusterId: 'c'.repeat(32), alpha: ALPHA, replaces: 0, members, acceptQuorum: 0 };
 }
 
-/** Replica 1, an established leader, and the reports of the others. */
+/** Test fixture: replica 1 as an established leader, and the reports of its peers. */
 class Stage {
   chosenThrough: Slot = 100;
   latest: ConfigurationAt;
@@ -60,20 +60,22 @@ class Stage {
   readonly answers: Response[] = [];
   readonly neighbours = new Neighbors(identity(1), { address: addressOf(1), founding: null }, undefined);
   readonly membership: Membership;
-  /** For each incarnation, how far it says that its disk goes; null: as far as slots are chosen. */
+  /**
+   * The reporting incarnations. `durable` is the durable slot that each one reports; null means the last chosen slot.
+   */
   private readonly speaking = new Map<
     string,
     { id: Identity; durable: Slot | null; hears: Identity[]; witness: boolean; slowMs: number | null }
   >();
 
-  /** `level` is what replica 1 understands. The others say theirs when they connect. */
+  /** `level` is the cluster version that replica 1 supports. The peers announce theirs when they connect. */
   constructor(configuration: Configuration, readmit: 'auto' | 'manual' = 'auto', level = 0) {
     this.latest = { slot: 1, configuration };
     this.membership = new Membership(this.host(readmit, level));
     for (const { replicaId } of configuration.members) if (replicaId !== 1) this.speaks(identity(replicaId));
   }
 
-  /** What the membership sees of this stage. */
+  /** Builds the mock host through which Membership sees this fixture. */
   host(readmit: 'auto' | 'manual', level: number, self = identity(1)): MembershipHost {
     const live = (getters: Record<string, () => unknown>, rest: object = {}): object =>
       Object.defineProperties(
@@ -131,7 +133,7 @@ class Stage {
     return live({ isDiskFull: () => this.isDiskFull }, parts) as MembershipHost;
   }
 
-  /** The replica is connected, and reports from now on. */
+  /** Connects the replica, which sends reports from now on. */
   speaks(
     id: Identity,
     {
@@ -174,7 +176,7 @@ class Stage {
     return this;
   }
 
-  /** The proposed change is chosen, comes into force, and is known to all that report. */
+  /** Completes the proposed change: it is chosen, takes effect, and is learned by all reporting replicas. */
   carryOut(): void {
     const configuration = this.proposed.at(-1) as Configuration;
     const slot = this.chosenThrough + 1;
@@ -212,7 +214,7 @@ class Stage {
 
 const LONG = 4 * ELECTION_TICKS;
 
-test('a member that lost its disk is admitted again once it has caught up, without a request', (t) => {
+test('a member that lost its disk is readmitted automatically once it has caught up', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]));
   stage.run(LONG);
   stage.fallsSilent(identity(3));
@@ -230,7 +232,7 @@ test('a member that lost its disk is admitted again once it has caught up, witho
   t.end();
 });
 
-test('a member has to know at least what was chosen when the leader first heard of it', (t) => {
+test('readmission requires at least the slots that were chosen when the leader first heard from the member', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]));
   stage.run(LONG);
   stage.fallsSilent(identity(3));
@@ -248,7 +250,7 @@ test('a member has to know at least what was chosen when the leader first heard 
   t.end();
 });
 
-test('a report from before a new connection does not count: the restart may have lost the state', (t) => {
+test('a report from before a reconnect is ignored, because a restart may have lost the state', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]), 'manual');
   stage.run(LONG);
   stage.fallsSilent(identity(3));
@@ -269,7 +271,7 @@ test('a report from before a new connection does not count: the restart may have
   t.end();
 });
 
-test('nobody is admitted while the named incarnation still answers anybody', (t) => {
+test('a new incarnation is not admitted while the configured one still responds to any replica', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]));
   stage.run(LONG);
   stage.speaks(identity(3, 1));
@@ -288,7 +290,7 @@ test('nobody is admitted while the named incarnation still answers anybody', (t)
   t.end();
 });
 
-test('nobody is admitted by a new leader, by one that is not established, or with --readmit manual', (t) => {
+test('a new leader, an unestablished leader and a leader with --readmit manual do not readmit automatically', (t) => {
   const fresh = new Stage(configurationOf([1, 2, 3]));
   fresh.fallsSilent(identity(3));
   fresh.speaks(identity(3, 1));
@@ -322,7 +324,7 @@ test('of two processes that both claim to be the member that lost its disk, neit
   t.end();
 });
 
-test('a replica is added as a learner, promoted when it has caught up, and replaces its predecessor in that step', (t) => {
+test('a replica is added as a learner, and once caught up is promoted and replaces its predecessor in one step', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]));
   stage.run(LONG);
   stage.ask({ type: 'add', replicaId: 6, promote: true, replaces: 3 });
@@ -352,7 +354,7 @@ test('a replica is added as a learner, promoted when it has caught up, and repla
   t.end();
 });
 
-test('a replica that was to replace a member removed by hand does not replace a later one of that number', (t) => {
+test('a pending replacement for a manually removed member does not replace a later member with the same id', (t) => {
   const founding = configurationOf([1, 2, 3]);
   const waiting: Member = {
     ...identity(6),
@@ -371,7 +373,7 @@ test('a replica that was to replace a member removed by hand does not replace a 
   t.end();
 });
 
-test('a removed replica is dismissed when the change is done, and not before', (t) => {
+test('a removed replica is dismissed only when the change is complete', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3, 4]));
   stage.run(LONG);
   stage.ask({ type: 'remove', replicaId: 4 });
@@ -419,7 +421,7 @@ test('a change that would leave no quorum is refused but can be forced; an impos
   t.end();
 });
 
-test('a replica whose log takes no writes counts as no vote, though it is connected and reports', (t) => {
+test('a replica whose log rejects writes does not count as a vote, although it is connected and reports', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]));
   stage.speaks(identity(3), { slowMs: null });
   stage.run(LONG);
@@ -456,7 +458,7 @@ test('a replica whose log takes no writes counts as no vote, though it is connec
   t.end();
 });
 
-test('a new leader waits for reports before it says that there would be no quorum', (t) => {
+test('a new leader waits for reports before it rejects a change for lack of a quorum', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3, 4]));
   for (const id of [2, 3, 4]) stage.fallsSilent(identity(id));
   stage.ask({ type: 'remove', replicaId: 4 });
@@ -468,7 +470,7 @@ test('a new leader waits for reports before it says that there would be no quoru
   t.end();
 });
 
-test('a change to what is already so does nothing, and one that was overtaken is asked for again', (t) => {
+test('a change that is already in effect is a no-op, and a superseded change is retried', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3], { 3: 'learner' }));
   stage.run(LONG);
   for (const change of [
@@ -512,7 +514,7 @@ test('a learner without a state can only become a witness', (t) => {
   t.end();
 });
 
-test('a change that only needs time is waited for, and says so when its time is over', (t) => {
+test('a change that only needs time waits, and reports the reason when it times out', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]), 'manual');
   stage.fallsSilent(identity(3));
   stage.speaks(identity(3, 1), { durable: 5 });
@@ -529,7 +531,7 @@ test('a change that only needs time is waited for, and says so when its time is 
   t.end();
 });
 
-test('leadership is handed to a voter that has caught up', (t) => {
+test('leadership is transferred to a voter that has caught up', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3], { 3: 'learner' }));
   stage.run(LONG);
   stage.ask({ type: 'move-leader', replicaId: 3 });
@@ -590,7 +592,7 @@ function handingOver(replicaId: ReplicaId, stage = new Stage(configurationOf([1,
   return [stage.run(ELECTION_TICKS), pending];
 }
 
-test('a hand-over is answered once the successor leads', (t) => {
+test('a leadership transfer request gets its response once the successor leads', (t) => {
   const [stage] = handingOver(2);
   t.strictSame([stage.handedTo, stage.answer], [[2], undefined]);
   stage.leader = 2;
@@ -613,8 +615,8 @@ test('a hand-over is answered once the successor leads', (t) => {
   t.end();
 });
 
-test('a hand-over that ends at the wrong leader is retried, but not for ever', (t) => {
-  // The stage answers a request that is to be retried with KVD_UNAVAILABLE.
+test('a leadership transfer that ends at the wrong leader is retried a limited number of times', (t) => {
+  // The fixture responds with KVD_UNAVAILABLE to a request that would be retried.
   const RETRIED = { code: 'KVD_UNAVAILABLE', message: /replica 2 did not take over/ };
   const [stage] = handingOver(2);
   stage.leader = 3;
@@ -632,7 +634,7 @@ test('a hand-over that ends at the wrong leader is retried, but not for ever', (
   t.end();
 });
 
-test('W1: heldThrough is what every data voter has, and never falls', (t) => {
+test('W1: heldThrough is the slot that every data voter has, and never decreases', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3], { 3: 'witness' }));
   stage.speaks(identity(3), { durable: 5, witness: true });
   stage.speaks(identity(2), { durable: 60 });
@@ -649,7 +651,7 @@ test('W1: heldThrough is what every data voter has, and never falls', (t) => {
   t.end();
 });
 
-test('W3: with a witness, nothing is proposed before all data voters have what it may have cut', (t) => {
+test('W3: with a witness, no change is proposed until all data voters have the slots that it may have truncated', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]));
   stage.speaks(identity(3), { durable: 90 });
   stage.run(LONG);
@@ -671,7 +673,7 @@ test('W3: with a witness, nothing is proposed before all data voters have what i
   t.end();
 });
 
-test('a distrusted state does not count for slots that the log has cut', (t) => {
+test('an untrusted state does not count as durable for slots that were truncated from the log', (t) => {
   const durable = (trouble: string, inState: Slot, cutThrough: Slot): Slot =>
     durableThrough(trouble === '', { durableThrough: inState }, { cutThrough, chosenThrough: 100 });
   t.equal(durable('', 90, 50), 100, 'state and log together');
@@ -682,7 +684,7 @@ test('a distrusted state does not count for slots that the log has cut', (t) => 
   t.end();
 });
 
-test('a replica that no configuration ever named is not dismissed', (t) => {
+test('a replica that was never in any configuration is not dismissed', (t) => {
   const stage = new Stage(configurationOf([2, 3]));
   const joiner = new Membership(stage.host('auto', 1, identity(9)));
   joiner.tick();
@@ -695,7 +697,7 @@ test('a replica that no configuration ever named is not dismissed', (t) => {
   t.end();
 });
 
-test('a change whose slot got another value is not reported as done', (t) => {
+test('a change is not reported as done if another value was chosen in its slot', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]));
   stage.run(LONG);
   stage.ask({ type: 'demote', replicaId: 3 }, { force: true });
@@ -710,7 +712,7 @@ test('a change whose slot got another value is not reported as done', (t) => {
   t.end();
 });
 
-test('S5: a replica that has just connected gets a report at once, whoever leads', async (t) => {
+test('S5: a newly connected replica gets a report immediately, whichever replica leads', async (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]));
   stage.leader = 2;
   stage.isEstablished = false;
@@ -729,7 +731,7 @@ test('S5: a replica that has just connected gets a report at once, whoever leads
   );
 });
 
-test('S5: everybody hears now and then how much a replica has written, and only then', async (t) => {
+test('S5: a replica periodically reports its write marker to all peers, but only when it has changed', async (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]));
   stage.leader = 2;
   stage.isEstablished = false;
@@ -745,7 +747,7 @@ test('S5: everybody hears now and then how much a replica has written, and only 
   t.equal(toOther.length, 1);
 });
 
-test('the level rises once every named member understands it', (t) => {
+test('the cluster version is raised once every configured member supports it', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]), 'auto', 1);
   const reconnects = (id: ReplicaId, level: number): void => {
     stage.neighbours.onDisconnected(identity(id));
@@ -764,7 +766,7 @@ test('the level rises once every named member understands it', (t) => {
   t.end();
 });
 
-test('a change of the members keeps the level', (t) => {
+test('a membership change preserves the cluster version', (t) => {
   const stage = new Stage({ ...configurationOf([1, 2, 3]), level: 1 }, 'auto', 1);
   stage.ask({ type: 'remove', replicaId: 3 });
   stage.run(LONG);

@@ -1,4 +1,4 @@
-/** Which messages to other replicas overtake values on a slow line, and what they say. */
+/** Which peer messages bypass queued values on a congested link, and what they contain. */
 import type { Message } from '@kvd/paxos';
 import t from 'tap';
 import type { LogDriver } from '../src/log/log-driver.js';
@@ -17,7 +17,10 @@ const heartbeat: Message = {
 };
 const vote: Message = { type: 'accepted', ballot, slots: [6] };
 
-/** A line that is late or not, and what was sent on it: in its place, and ahead. */
+/**
+ * Sets up a link that is congested or not, and records the messages sent on it: in order (`sent`), and ahead of the
+ * queue (`ahead`).
+ */
 function startTraffic(isLate: boolean) {
   const sent: { readonly marker: number; readonly type: string; readonly message: unknown }[] = [];
   const ahead: typeof sent = [];
@@ -34,21 +37,24 @@ function startTraffic(isLate: boolean) {
   return { traffic: new PeerTraffic(driver, transport as Transport, () => null), sent, ahead };
 }
 
-t.test('on a late line a heartbeat also goes ahead, and says nothing of what was sent before', async (t) => {
-  const { traffic, sent, ahead } = startTraffic(true);
-  traffic.transmit([vote, heartbeat, vote].map((message) => ({ to: [2], message })));
-  traffic.send(2, heartbeat);
-  t.same(
-    sent.map(({ type, marker }) => [type, marker]),
-    ['accepted', 'heartbeat', 'accepted', 'heartbeat'].map((type) => [type, MARKER]),
-    'all keep their order, and tell of the disk',
-  );
-  const signOfLife = { type: 'heartbeat', marker: 0, message: { ballot, chosenThrough: 0 } };
-  t.match(ahead, [signOfLife, signOfLife]);
-  t.equal(ahead.length, 2);
-});
+t.test(
+  'on a congested link a heartbeat is also sent ahead of the queue, without information about earlier messages',
+  async (t) => {
+    const { traffic, sent, ahead } = startTraffic(true);
+    traffic.transmit([vote, heartbeat, vote].map((message) => ({ to: [2], message })));
+    traffic.send(2, heartbeat);
+    t.same(
+      sent.map(({ type, marker }) => [type, marker]),
+      ['accepted', 'heartbeat', 'accepted', 'heartbeat'].map((type) => [type, MARKER]),
+      'all keep their order, and tell of the disk',
+    );
+    const signOfLife = { type: 'heartbeat', marker: 0, message: { ballot, chosenThrough: 0 } };
+    t.match(ahead, [signOfLife, signOfLife]);
+    t.equal(ahead.length, 2);
+  },
+);
 
-t.test('nothing goes ahead where nothing has to wait', async (t) => {
+t.test('nothing is sent ahead of the queue on an uncongested link', async (t) => {
   const { traffic, sent, ahead } = startTraffic(false);
   traffic.transmit([{ to: [2], message: heartbeat }]);
   t.equal(sent.length, 1);

@@ -1,4 +1,4 @@
-/** Parts of a replica by themselves: the clock, hashes, the log, and how requests end. */
+/** Unit tests of individual replica components: the cluster clock, state hashes, the log, and how requests complete. */
 import {
   ConfigurationHistory,
   type Envelope,
@@ -50,7 +50,7 @@ const NOT_COMPACTED = { compactRevision: 0, compactRevisionOf: () => 0 };
 const codeOf = (response: Response | undefined): string =>
   response?.type === 'error' ? response.code : 'no error';
 
-test('cluster time moves by at most one election time-out per confirmed round', (t) => {
+test('cluster time advances by at most one election timeout per confirmed round', (t) => {
   const clock = new ClusterClock(20, 100);
   clock.lead({ counter: 1, replicaId: 1 }, 5000);
   clock.tick(0);
@@ -63,7 +63,7 @@ test('cluster time moves by at most one election time-out per confirmed round', 
   t.end();
 });
 
-test('a new leadership starts with the time of the state and without allowance', (t) => {
+test("a new leadership starts at the state's cluster time, with no allowance to advance it", (t) => {
   const clock = new ClusterClock(20, 100);
   const ballot = (counter: number) => ({ counter, replicaId: 1 });
   clock.lead(ballot(1), 0);
@@ -71,8 +71,8 @@ test('a new leadership starts with the time of the state and without allowance',
   clock.lead(ballot(2), 700);
   clock.tick(0);
   t.equal(clock.read(700), 700);
-  // It led alone through an idle time. Meanwhile another one led from 700 on, and granted leases by that
-  // time.
+  // The replica led alone through an idle period. Meanwhile another leader took over at time 700, and granted leases
+  // based on that time.
   for (let round = 1; round <= 100; round++) clock.tick(round);
   clock.lead(ballot(2), 750);
   t.equal(clock.read(750), 2700, 'it is the same leadership');
@@ -81,7 +81,7 @@ test('a new leadership starts with the time of the state and without allowance',
   t.end();
 });
 
-test('a lease that was granted just before a tick lives for its whole time', (t) => {
+test('a lease granted just before a tick lives for its full TTL', (t) => {
   const ended: number[] = [];
   // A lease of 1,000 ms that was granted just before the clock went from 0 to 50.
   const dueLeases = (nowMs: number): number[] => (nowMs >= 1_000 ? [7] : []);
@@ -99,7 +99,7 @@ test('a lease that was granted just before a tick lives for its whole time', (t)
   t.end();
 });
 
-test('the time is proposed only while there are leases and nobody writes, and only as often as needed', (t) => {
+test('the cluster time is proposed only while there are leases and no writes, and only as often as needed', (t) => {
   const rights: { nextEndMs: number | null } = { nextEndMs: null };
   const state = {
     dueLeases: () => [],
@@ -136,10 +136,10 @@ test('the time is proposed only while there are leases and nobody writes, and on
   t.end();
 });
 
-test('the history is kept as somebody has set it, else for a week within a size, and that of programs apart', (t) => {
+test('history is retained as configured, by default for a week within a size limit, and separately for system keys', (t) => {
   const HOUR = 3_600_000;
   const MiB = 1024 ** 2;
-  /** A change each hour for ten days, `bytes` each. */
+  /** One change per hour for ten days, of `bytes` bytes each. */
   const hourly = (bytes: number, revisions = 1_000): HistoryMark[] =>
     Array.from({ length: 241 }, (_, i) => ({
       revision: 1_000 * i,
@@ -166,7 +166,7 @@ test('the history is kept as somebody has set it, else for a week within a size,
   t.end();
 });
 
-test('a leader trims journals in parts that one command may delete, and each entry once', (t) => {
+test('a leader trims journals in chunks that one command may delete, and deletes each entry once', (t) => {
   const MOST = 100;
   const there = new Map([
     ['a/', new Set(Array.from({ length: 950 }, (_, i) => i + 1))],
@@ -213,7 +213,7 @@ test('a leader trims journals in parts that one command may delete, and each ent
   t.end();
 });
 
-test('a round of deletions ends when the retention is raised, or the replica has too much to do', (t) => {
+test('a round of journal trimming stops when the retention is raised or the replica is overloaded', (t) => {
   let surplus = Array.from({ length: 50_000 }, (_, i) => ({ prefix: `${i}/`, before: 10 }));
   const waiting: ((response: Response) => void)[] = [];
   let isBusy = true;
@@ -241,7 +241,7 @@ test('a round of deletions ends when the retention is raised, or the replica has
   t.end();
 });
 
-test('a replica that the majority contradicts notices it, and the majority goes on', (t) => {
+test("a replica whose state hash differs from the majority's detects it, and the majority continues", (t) => {
   const [leader, follower, wrong] = [new StateDigests(), new StateDigests(), new StateDigests()];
   leader.onApplied(1024, () => 'aa');
   follower.onApplied(1024, () => 'aa');
@@ -256,7 +256,7 @@ test('a replica that the majority contradicts notices it, and the majority goes 
   t.end();
 });
 
-test('if all answered and no hash has a majority, all stop', (t) => {
+test('if all replicas responded and no hash has a majority, all of them stop', (t) => {
   const leader = new StateDigests();
   leader.onApplied(1024, () => 'aa');
   t.same(leader.tally(1, [1, 2]), { slot: 0, hash: '' }, 'not before all have answered');
@@ -278,7 +278,7 @@ test('hashes are compared at every 1,024th slot only', (t) => {
   t.end();
 });
 
-test('the log behind the applied slots is bounded by number and by bytes', (t) => {
+test('the retained log of applied slots is limited by slot count and by bytes', (t) => {
   const small = new LogWindow(1_000, 1_000_000);
   for (let slot = 1; slot <= 5_000; slot++) small.onApplied(slot, 10);
   t.equal(small.cuttableThrough(5_000), 4_000, 'a thousand slots stay');
@@ -302,7 +302,7 @@ const RECOVERED: RecoveredLog = {
   accepted: [],
 };
 
-/** A log whose writes end when the test says so. */
+/** A mock log whose writes complete only when the test calls `complete`. */
 function heldLog(): {
   log: LogStore;
   writes: Persist[];
@@ -365,7 +365,7 @@ function driverOf(log: LogStore): { driver: LogDriver; left: string[]; failures:
   return { driver, left, failures };
 }
 
-test('S1: a message that waits for a write leaves after it and not before', (t) => {
+test('S1: a message that depends on a write is sent only after the write completes', (t) => {
   const { log, complete } = heldLog();
   const { driver, left } = driverOf(log);
   driver.write({ entries: [] }, [PROMISE]);
@@ -376,7 +376,7 @@ test('S1: a message that waits for a write leaves after it and not before', (t) 
   t.end();
 });
 
-test('after a failed write, no message that waited for it leaves', (t) => {
+test('after a failed write, no message that depended on it is sent', (t) => {
   const { log, complete } = heldLog();
   const { driver, left, failures } = driverOf(log);
   driver.write({ entries: [] }, [PROMISE]);
@@ -387,7 +387,7 @@ test('after a failed write, no message that waited for it leaves', (t) => {
   t.end();
 });
 
-test('a peer is sent to a snapshot for slots that cannot be read, but not while the log is down', (t) => {
+test('a peer is directed to a snapshot for unreadable slots, but not while the log is down', (t) => {
   const reads: ((error: Error | null, entries: []) => void)[] = [];
   const { log: held } = heldLog();
   let reloadError: Error | null = null;
@@ -418,7 +418,7 @@ test('a peer is sent to a snapshot for slots that cannot be read, but not while 
   t.end();
 });
 
-test('an acceptor killed while its promise is being written does not give the promise', (t) => {
+test('an acceptor killed while its promise is being written does not send the promise', (t) => {
   const { log, complete, reloads } = heldLog();
   const { driver, left } = driverOf(log);
   driver.write({ entries: [] }, [PROMISE, PREPARE]);
@@ -453,7 +453,7 @@ function pendingOf(retrySafe: boolean): { pending: Pending; answers: Response[] 
   return { pending, answers };
 }
 
-test('a read that the state fails is a failure of the state, one that asks for too much is not', (t) => {
+test('a storage error during a read counts as a state failure, but a request that cannot be served does not', (t) => {
   for (const [code, failures] of [
     ['KVD_STORAGE', 1],
     ['KVD_COMPACTED', 0],
@@ -495,7 +495,7 @@ test('a read that the state fails is a failure of the state, one that asks for t
   t.end();
 });
 
-test('"nothing was done" is said only of a mutation that never entered a slot', (t) => {
+test('"nothing was done" is reported only for a mutation that never entered a slot', (t) => {
   const fresh = pendingOf(false);
   fresh.pending.expire();
   t.equal(codeOf(fresh.answers[0]), 'KVD_UNAVAILABLE');
@@ -509,7 +509,7 @@ test('"nothing was done" is said only of a mutation that never entered a slot', 
   t.end();
 });
 
-test('a refusal speaks only of its own attempt, unless the state machine keeps it', (t) => {
+test('a rejection applies only to its own attempt, unless the state machine stores it', (t) => {
   const refusedBy = (code: 'KVD_NOT_AN_INTEGER' | 'KVD_FENCED'): Response => ({
     type: 'result',
     result: { type: 'error', code, message: 'no' },
@@ -532,7 +532,7 @@ test('a refusal speaks only of its own attempt, unless the state machine keeps i
   t.end();
 });
 
-/** The requests of a replica that knows a leader, and what it passes on. */
+/** Creates the request server of a follower of `leader`, and records the requests that it forwards. */
 function requestsTo(leader: number): {
   requests: RequestServer;
   node: { leader: number };
@@ -567,7 +567,7 @@ function requestsTo(leader: number): {
   return { requests: new RequestServer(replica as unknown as RequestHost, 1), node, forwards };
 }
 
-test('a follower passes on a share of the large requests of a token, and those of another one at once', async (t) => {
+test("a follower forwards only a fair share of one token's large requests, and another token's requests immediately", async (t) => {
   const { requests, forwards } = requestsTo(2);
   const ask = (token: string, bytes: number): void => {
     const command = encodeCommand({
@@ -593,7 +593,7 @@ test('a follower passes on a share of the large requests of a token, and those o
   t.equal(forwards.length, 7, 'and so do requests that are lost, though they still wait for their answer');
 });
 
-test('a request that may have been done is repeated for at most half the life of an Idempotency-Key, also after a sleep', (t) => {
+test('a request with an unknown outcome is retried for at most half the lifetime of an Idempotency-Key, even after a suspend', (t) => {
   const { requests, forwards } = requestsTo(2);
   const hour = 3_600_000;
   const ask = (timeoutMs: number): Response[] => {
@@ -621,7 +621,7 @@ test('a request that may have been done is repeated for at most half the life of
   t.end();
 });
 
-test('a hand-over of leadership is not repeated, another change of the members is', (t) => {
+test('a leadership transfer is not retried, but other membership changes are', (t) => {
   const { requests, forwards } = requestsTo(2);
   const ask = (change: MemberChange): void => {
     const request = { type: 'members', timeoutMs: 1_000, change, plan: false, force: false } as const;
@@ -638,7 +638,7 @@ test('a hand-over of leadership is not repeated, another change of the members i
   t.end();
 });
 
-test('a mutation without session or key is never sent twice; one with a session is', (t) => {
+test('a mutation without a session or idempotency key is never sent twice; one with a session is', (t) => {
   const { requests, forwards } = requestsTo(2);
   const plain = pendingOf(false);
   requests.request(plain.pending.sink, 1, plain.pending.request, false);
@@ -660,7 +660,7 @@ test('a mutation without session or key is never sent twice; one with a session 
   t.end();
 });
 
-test('a request without an answer is repeated later each time, however many were refused before', (t) => {
+test('an unanswered request is retried with increasing backoff, regardless of earlier rejections', (t) => {
   const { requests, forwards } = requestsTo(2);
   const { pending, answers } = pendingOf(true);
   requests.request(pending.sink, 1, { ...pending.request, timeoutMs: 1_000_000 }, false);
@@ -690,7 +690,7 @@ test('a request without an answer is repeated later each time, however many were
   t.end();
 });
 
-test('a replica that stops does not say "nothing was done" of a request on its way to the leader', (t) => {
+test('a stopping replica does not report "nothing was done" for a request in flight to the leader', (t) => {
   const { requests } = requestsTo(2);
   const onItsWay = pendingOf(false);
   requests.request(onItsWay.pending.sink, 1, onItsWay.pending.request, false);
@@ -699,11 +699,11 @@ test('a replica that stops does not say "nothing was done" of a request on its w
   t.end();
 });
 
-test('whether tokens are known to all is decided by an established leader, not by a replica that is behind', (t) => {
+test('an established leader, not a lagging replica, decides whether the cluster version supports tokens', (t) => {
   const self = { replicaId: 1, incarnation: 'a' };
   const members = [{ ...self, role: 'voter', address: 'one:1' }] as const;
   const founding = { clusterId: 'c', alpha: 8, replaces: 0, members, acceptQuorum: 0 };
-  // It knows only the slots from before the level was raised.
+  // The replica has only the slots from before the cluster version was raised.
   const history = new ConfigurationHistory([{ slot: 1, configuration: founding }]);
   const neighbours = new Neighbors(self, { address: 'a:1', founding: null }, undefined);
   neighbours.onConnected({ replicaId: 2, incarnation: 'b' }, 'two:2', 0);
@@ -736,7 +736,7 @@ test('whether tokens are known to all is decided by an established leader, not b
   t.end();
 });
 
-test('a request that finds no leader waits for one until its time is over', (t) => {
+test('a request waits for a leader until its timeout if there is none', (t) => {
   const { requests, node, forwards } = requestsTo(0);
   const first = pendingOf(false);
   requests.request(first.pending.sink, 1, first.pending.request, false);
@@ -753,7 +753,7 @@ test('a request that finds no leader waits for one until its time is over', (t) 
   t.end();
 });
 
-/** A receiver whose sender is silent, and the times when it asks. */
+/** A snapshot receiver whose sender never responds. `asked` records the peer of each fetch request. */
 function receiverOfNothing(): { receiver: SnapshotReceiver; asked: ReplicaId[]; aborted: () => number } {
   const asked: ReplicaId[] = [];
   let aborted = 0;
@@ -775,7 +775,7 @@ function receiverOfNothing(): { receiver: SnapshotReceiver; asked: ReplicaId[]; 
   return { receiver, asked, aborted: () => aborted };
 }
 
-test('a peer that gives no snapshot does not make us wait longer for the next', (t) => {
+test('a peer that sends no snapshot does not increase the timeout for the next peer', (t) => {
   const { receiver, asked, aborted } = receiverOfNothing();
   receiver.start(2);
   while (aborted() === 0) receiver.tick();
@@ -785,7 +785,7 @@ test('a peer that gives no snapshot does not make us wait longer for the next', 
   t.end();
 });
 
-test('a peer that sends long messages but no snapshot is given up', (t) => {
+test('a snapshot transfer is aborted if the peer sends long messages but no snapshot', (t) => {
   const { receiver, aborted } = receiverOfNothing();
   receiver.start(2);
   for (let tick = 0; tick < 1_000; tick++) {
@@ -796,7 +796,7 @@ test('a peer that sends long messages but no snapshot is given up', (t) => {
   t.end();
 });
 
-test('a forwarded request is taken once, whatever came in between', (t) => {
+test('a forwarded request is accepted only once, whatever arrived in between', (t) => {
   const taken = new ForwardDeduplicator();
   const first = 2 ** 48 - 5;
   for (let id = first; id < first + 600; id++) t.ok(taken.take(2, id), `number ${id}`);

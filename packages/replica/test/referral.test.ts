@@ -1,4 +1,4 @@
-/** Replicas that know no member but a witness, and how it shows them the way to the others. */
+/** Referrals: how a witness directs a replica that knows no other current member to the rest of the cluster. */
 import type { Configuration, ConfigurationAt, Identity, Member, ReplicaId, Slot } from '@kvd/paxos';
 import { test } from 'tap';
 import { referralFor, referralIn } from '../src/membership/referrals.js';
@@ -17,7 +17,7 @@ const configurationOf = (replaces: Slot, ...members: Member[]): Configuration =>
   acceptQuorum: 0,
 });
 
-/** Replicas 1 and 2 were replaced by 4 and 5. Replica 1 was away, and knows the founding configuration. */
+/** Replicas 1 and 2 were replaced by 4 and 5. Replica 1 was offline, and has only the founding configuration. */
 const FOUNDING = configurationOf(0, voter(1), voter(2), witness(3));
 const LATEST: ConfigurationAt = {
   slot: 60,
@@ -34,7 +34,7 @@ const reportOf = (durableThrough: Slot, ...hears: Identity[]): Report => ({
   hears,
 });
 
-test('a witness tells who the members are, and only those who cannot know', (t) => {
+test('a witness sends the current configuration only to replicas that cannot learn it otherwise', (t) => {
   const witness = (durableThrough: number, cutThrough: number, latest?: ConfigurationAt): MembershipHost =>
     ({
       node: { history: { latest }, chosenThrough: 91 },
@@ -57,7 +57,7 @@ test('a witness tells who the members are, and only those who cannot know', (t) 
   t.end();
 });
 
-test('a replica dials the members that a witness names, until its own log has them', (t) => {
+test("a replica dials the members in a witness's referral until its own log has them", (t) => {
   const { configuration } = LATEST;
   const entries = [{ slot: 60, value: { type: 'configuration', configuration } }] as const;
   t.equal(referralIn(entries, 60), null, 'its own log has them');
@@ -81,7 +81,7 @@ test('a replica dials the members that a witness names, until its own log has th
   t.end();
 });
 
-test('a replica looks for members where they said they are, where its start was told, and where the log has them', (t) => {
+test('a replica dials members at their announced addresses, those in its startup options and those in the log', (t) => {
   const told = {
     address: 'new:1',
     founding: null,

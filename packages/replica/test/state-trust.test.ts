@@ -1,4 +1,4 @@
-/** What mends a state that cannot be believed, step by step. */
+/** The steps by which an untrusted state is repaired. */
 import { test } from 'tap';
 import { logHeadOf } from '../src/log/log-head.js';
 import { StateTrust } from '../src/state/state-trust.js';
@@ -16,7 +16,7 @@ function reload(trust: StateTrust, hasPeer: boolean): boolean {
   return trust.onReloaded(hasPeer);
 }
 
-test('a state that failed is read anew and believed', (t) => {
+test('a state that failed is reloaded and trusted again', (t) => {
   const trust = failed(true);
   t.match(trust, { isTrusted: false, reason: 'a record is damaged', repair: { type: 'reload' } });
   t.equal(reload(trust, true), true);
@@ -25,7 +25,7 @@ test('a state that failed is read anew and believed', (t) => {
   t.end();
 });
 
-test('a state that fails again soon is replaced by that of a peer, if there is one', (t) => {
+test("a state that soon fails again is replaced by a peer's, if there is a peer", (t) => {
   for (const hasPeer of [true, false]) {
     const trust = failed(hasPeer);
     reload(trust, hasPeer);
@@ -38,7 +38,7 @@ test('a state that fails again soon is replaced by that of a peer, if there is o
   t.end();
 });
 
-test('a state that did well for a while, or came from a peer, fails for the first time again', (t) => {
+test('a failure counts as the first one again after a healthy period or a snapshot from a peer', (t) => {
   const old = failed(true);
   reload(old, true);
   old.onMended('reload');
@@ -52,7 +52,7 @@ test('a state that did well for a while, or came from a peer, fails for the firs
   t.end();
 });
 
-test('a state that a majority contradicts is fetched from a peer, and never believed from disk', (t) => {
+test('a state that a majority contradicts is fetched from a peer, and never trusted from disk', (t) => {
   const trust = new StateTrust(TRIAL_TICKS);
   trust.onContradicted('the majority disagrees', 2);
   t.same(trust.repair, { type: 'fetch', from: 2 });
@@ -74,7 +74,7 @@ test('if no peer has a snapshot, the state on disk is tried again', (t) => {
   t.end();
 });
 
-test('a reload that is cut short by the end of the learner is repeated', (t) => {
+test('a reload that is interrupted because the learner stops is repeated', (t) => {
   const trust = failed(true);
   trust.onReloadBegun();
   t.match(trust.repair, { type: 'reloading' });
@@ -84,7 +84,7 @@ test('a reload that is cut short by the end of the learner is repeated', (t) => 
   t.end();
 });
 
-test('W2: a witness skips only to where all data voters hold what is cut', (t) => {
+test('W2: a witness skips ahead only to a slot up to which all data voters hold the truncated log', (t) => {
   const configuration = {
     clusterId: 'c'.repeat(32),
     alpha: 8,

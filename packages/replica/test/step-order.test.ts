@@ -1,13 +1,13 @@
 /**
- * Tests that the steps of several replicas are put into an order that can have happened: with literals, and with
- * random runs whose clocks differ, whose disks are slow and whose reports are late or lost.
+ * Tests that the steps of several replicas are merged into a causally consistent order: with fixed examples, and with
+ * random runs that have clock skew, slow disks and delayed or lost reports.
  */
 import { type Ordered, CAUSE_TIMEOUT_MS, StepOrder, type ReportedStep } from '@kvd/replica/order';
 import fc from 'fast-check';
 import { test } from 'tap';
 import { testSeed } from '../../../test/support/random.js';
 
-/** A slot that replica 1 proposes, with times of one clock. The disk of replica 3 is slow. */
+/** The steps of a slot that replica 1 proposes, all timed by the same clock. The disk of replica 3 is slow. */
 const SLOT: readonly ReportedStep[] = [
   { type: 'proposed', at: 10, replica: 1, slot: 7, ballot: '1.1' },
   { type: 'accepted', at: 10, replica: 1, slot: 7, ballot: '1.1' },
@@ -33,12 +33,12 @@ function inOrder(steps: readonly ReportedStep[]): Ordered<ReportedStep>[] {
   return order.take(Number.POSITIVE_INFINITY);
 }
 
-test('steps whose clocks agree stay as they are', async (t) => {
+test('steps keep their order when the clocks agree', async (t) => {
   t.match(inOrder([...SLOT].reverse().sort((a, b) => a.at - b.at)), [{ at: 10 }, { at: 10.001 }]);
   t.same(told(inOrder(SLOT)), told(SLOT));
 });
 
-test('a clock that cannot be right is moved, and a slow disk is still seen as slow', async (t) => {
+test('clock skew is corrected, and a slow disk still appears slow', async (t) => {
   for (const ms of [3_000, -3_000]) {
     const ordered = inOrder(ahead(2, ms));
     const at = (name: string): number => ordered[told(ordered).indexOf(name)]?.at ?? Number.NaN;
@@ -48,7 +48,7 @@ test('a clock that cannot be right is moved, and a slow disk is still seen as sl
   }
 });
 
-test('a step waits for what led to it, and is shown without it when that was lost', async (t) => {
+test('a step waits for its cause, and is shown without it if the cause was lost', async (t) => {
   const order = new StepOrder();
   const of = (id: number): ReportedStep[] => SLOT.filter(({ replica }) => replica === id);
   order.add(of(2), 0);
@@ -74,13 +74,16 @@ test('a step waits for what led to it, and is shown without it when that was los
 interface Event extends ReportedStep {
   readonly replica: number;
   readonly id: number;
-  /** By a clock that no replica has. */
+  /** The true time, which no replica's clock shows. */
   readonly trueMs: number;
 }
 
 interface Run {
   readonly events: readonly Event[];
-  /** Ids: the first one led to the second one. Only who is told of the third one can know that. */
+  /**
+   * Pairs of event ids: the first caused the second. The dependency can be inferred only if the third event, if any,
+   * was reported.
+   */
   readonly pairs: readonly (readonly [cause: number, effect: number, link?: number])[];
 }
 
@@ -100,14 +103,14 @@ const plans = fc.record({
     }),
     { minLength: 1, maxLength: 15 },
   ),
-  /** How late each report is, in ms; null: it is lost. */
+  /** The delay of each report, in ms; null means that it is lost. */
   reports: fc.array(fc.integer({ min: 0, max: 500 }), { minLength: 5, maxLength: 40 }),
   troubles: fc.array(fc.record({ at: fc.nat(39), ms: fc.constantFrom(null, 3_000) }), { maxLength: 4 }),
 });
 
 type Plan = typeof plans extends fc.Arbitrary<infer P> ? P : never;
 
-/** What replicas do, by hand: this is the judge's own idea of Multi-Paxos. */
+/** Generates the replicas' steps from the checker's own hand-written model of Multi-Paxos. */
 function runOf({ replicas, leader, clocks, lines, disks, requests }: Plan): Run {
   const events: Event[] = [];
   const pairs: [number, number, number?][] = [];
@@ -201,7 +204,7 @@ interface Shown {
   readonly shownMs: number;
 }
 
-/** Replicas report every 100 ms. The page looks every 50 ms. */
+/** Replicas report every 100 ms. The page polls every 50 ms. */
 function watch(run: Run, { replicas, reports, troubles }: Plan): Shown[] {
   const heard: { readonly atMs: number; readonly steps: Event[] }[] = [];
   for (let id = 1; id <= replicas; id += 1) {
@@ -237,7 +240,7 @@ function watch(run: Run, { replicas, reports, troubles }: Plan): Shown[] {
   return shown;
 }
 
-/** @throws Error that says what is wrong */
+/** @throws Error that describes the violation */
 function judge(plan: Plan): void {
   const run = runOf(plan);
   const shown = watch(run, plan);
@@ -267,7 +270,7 @@ function judge(plan: Plan): void {
   }
 }
 
-test('whatever clocks, disks and reports do, no effect is shown before its cause', async (t) => {
+test('no effect is shown before its cause, whatever the clock skew, disk latency and report delays', async (t) => {
   const seed = testSeed();
   t.comment(`KVD_TEST_SEED=${seed}`);
   let runs = 0;
@@ -281,7 +284,7 @@ test('whatever clocks, disks and reports do, no effect is shown before its cause
   t.ok(runs >= 1_500);
 });
 
-test('the name of a request that comes again after a restart moves no clock', async (t) => {
+test('a request id that is reused after a restart causes no clock correction', async (t) => {
   const order = new StepOrder();
   const passedOn = (at: number): ReportedStep[] => [
     { type: 'received', at: at + 1, replica: 1, request: '2:f1', from: 2 },

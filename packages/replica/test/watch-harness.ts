@@ -1,4 +1,4 @@
-/** For the tests of WatchHub: a state with a history in memory, and sinks that record their messages. */
+/** Test doubles for WatchHub: a state with an in-memory history, and sinks that record their messages. */
 import type { Entry, HistoryPage, KvEvent, RevisionEvents, WatchMessage } from '@kvd/protocol';
 import { KvdError } from '@kvd/protocol';
 import type { WatchSink } from '../src/api.js';
@@ -14,21 +14,21 @@ const NOTE = { wallMs: 0, session: 0, sequence: 0, idempotencyKey: utf8(''), pri
 export class FakeState implements WatchedState {
   revision = 0;
   compactRevision = 0;
-  /** The most events in a page. */
+  /** The maximum number of events in a page. */
   pageEvents = 4_096;
   /** The log that all replicas agree on. Revision r is at r - 1. The state may be behind it. */
   readonly log: RevisionEvents[] = [];
   watched = false;
   readsBegun = 0;
   readonly queries: HistoryQuery[] = [];
-  /** Reads under way. Each is run once, in any order. */
+  /** Reads in flight. Each is run once, in any order. */
   readonly reads: (() => void)[] = [];
   /** If set, every read fails with it. */
   failure: Error | null = null;
   private pending: RevisionEvents[] = [];
   private readonly entries = new Map<string, Entry>();
 
-  /** Applies a revision with these operations; false: it would do nothing. */
+  /** Applies a revision with these operations. Returns false if it would change nothing. */
   apply(...ops: Op[]): boolean {
     if (this.revision < this.log.length) {
       this.replay();
@@ -47,7 +47,7 @@ export class FakeState implements WatchedState {
     if (this.watched) this.pending.push(next);
   }
 
-  /** The others went on, and a snapshot of theirs becomes the state. */
+  /** Simulates installing a snapshot from peers that have moved ahead. */
   install(ops: readonly Op[], compactRevision: number): void {
     for (const op of ops) this.append([op]);
     this.revision = this.log.length;
@@ -55,7 +55,7 @@ export class FakeState implements WatchedState {
     this.pending = [];
   }
 
-  /** The state is read from disk again. Revisions that were not flushed have to be applied again. */
+  /** Simulates reloading the state from disk. Revisions that were not flushed must be applied again. */
   reload(back: number): void {
     this.revision = Math.max(this.compactRevision, this.revision - back);
     this.pending = [];
@@ -94,7 +94,7 @@ export class FakeState implements WatchedState {
     });
   }
 
-  /** Runs reads, and those that follow from them, until there is none. */
+  /** Runs pending reads, and the reads that they trigger, until none is left. */
   finishReads(): void {
     for (let read = this.reads.shift(); read; read = this.reads.shift()) read();
   }
@@ -163,7 +163,7 @@ export function inRange(
 
 export class FakeSink implements WatchSink {
   bufferedBytes = 0;
-  /** How many bytes each message adds to the buffer; 0: the client reads at once. */
+  /** The bytes that each message adds to the buffer; 0 means that the client reads immediately. */
   bytesAMessage = 0;
   readonly told: [watchId: number, message: WatchMessage][] = [];
 

@@ -1,6 +1,7 @@
 /**
- * Whatever happens, and in whatever order, every watcher gets exactly the events of its range, in order and
- * each once, in a chain of messages without gaps. Or it is ended for a true reason, and told where to go on.
+ * Property test: under any sequence of events, every watcher receives exactly the events of its range, in order and
+ * exactly once, in a gapless chain of messages. Otherwise the watch ends for a valid reason, with the revision at which
+ * to resume.
  */
 import assert from 'node:assert/strict';
 import type { KvEvent, WatchMessage, WatchRequest } from '@kvd/protocol';
@@ -13,7 +14,7 @@ const NAMES = ['a', 'aa', 'ab', 'b', 'c'];
 const RANGES = [ALL, key('a'), key('c'), prefix('a'), { from: utf8('ab'), to: utf8('c') }];
 const SINKS = 3;
 const CLOGGED = 2 * 1024 * 1024;
-/** With ticks of a second, a run has enough of them for the limits of five seconds and of a minute. */
+/** With one-second ticks, a run is long enough to reach the limits of five seconds and one minute. */
 const TICK_MS = 1_000;
 
 type Step =
@@ -52,7 +53,8 @@ const step: fc.Arbitrary<Step> = fc.oneof(
       do: is('open'),
       sink,
       range: fc.nat(RANGES.length - 1),
-      // Revisions before the present one; below 0: in the future; 99: from now on.
+      // How many revisions before the current one the watch starts. Negative means in the future, and 99 means from now
+      // on.
       back: fc.oneof(fc.integer({ min: -3, max: 8 }), fc.constant(99)),
       previous: fc.boolean(),
     }),
@@ -114,7 +116,7 @@ class World {
       case 'close':
         return this.close(this.opened[s.watch % Math.max(1, this.opened.length)]);
       case 'read':
-        // Reads end in any order, and some only at the end.
+        // Reads complete in any order, and some only at the end of the run.
         return state.reads.splice(s.which % Math.max(1, state.reads.length), 1)[0]?.();
       case 'clog':
         this.sinkOf(s.sink).bufferedBytes = CLOGGED;
@@ -137,7 +139,10 @@ class World {
     }
   }
 
-  /** All clients read, all reads end, and the log goes on beyond the last watch of the future. */
+  /**
+   * Lets all clients read and all reads complete, and extends the log past the start of every watch on a future
+   * revision.
+   */
   settle(): void {
     const { state, hub } = this;
     for (let i = 0; i < 12; i += 1) {
@@ -249,7 +254,7 @@ function judgeEnd(
 const revisionOf = (event: KvEvent): number =>
   event.type === 'put' ? event.entry.modRevision : event.modRevision;
 
-test('every watcher sees exactly what happened, or is told why not', async (t) => {
+test('every watcher receives exactly the events that occurred, or an error that explains why not', async (t) => {
   const property = fc.property(
     fc.integer({ min: 1, max: 4 }),
     fc.array(step, { minLength: 20, maxLength: 120, size: 'max' }),

@@ -1,5 +1,6 @@
 /**
- * Every watcher gets the events of its range, in order and each once, or is told why not and where to go on.
+ * Every watcher receives the events of its range, in order and exactly once, or an error with the revision at which to
+ * resume.
  */
 import assert from 'node:assert/strict';
 import type { WatchMessage } from '@kvd/protocol';
@@ -34,7 +35,7 @@ function setUp(options: WatchHubOptions = {}) {
   };
 }
 
-/** A message in few characters: `+3` created, `3>5 a=v5 -b` events, `..5` progress, `!CODE 7` ended. */
+/** Formats a message compactly: `+3` created, `3>5 a=v5 -b` events, `..5` progress, `!CODE 7` ended. */
 function brief(message: WatchMessage): string {
   switch (message.type) {
     case 'created':
@@ -57,7 +58,7 @@ function brief(message: WatchMessage): string {
 
 const story = (sink: FakeSink, watchId: number): string[] => sink.to(watchId).map(brief);
 
-test('watches of a replica that hears no leader for long end, with the revision to go on from', (t) => {
+test('watches end with a resume revision when the replica has had no leader for too long', (t) => {
   const { state, hub, sink, watch, ticks } = setUp({ leaderlessMs: 5 * TICK_MS });
   const first = watch(ALL);
   state.apply({ put: 'a' });
@@ -76,7 +77,7 @@ test('watches of a replica that hears no leader for long end, with the revision 
   t.end();
 });
 
-test('a watch ends when the leader cannot say what now is', (t) => {
+test('a watch ends when the leader cannot report the current revision', (t) => {
   const { sink, watch, hub } = setUp({
     askNow: (answer) => answer({ type: 'unknown', code: 'KVD_STATE_DIVERGED', message: 'a disk error' }),
   });
@@ -88,7 +89,7 @@ test('a watch ends when the leader cannot say what now is', (t) => {
   t.end();
 });
 
-test('a watch from now on gets new events, with the previous values if it asked for them', async (t) => {
+test('a watch from now on receives new events, with the previous values if requested', async (t) => {
   const { state, hub, sink, watch } = setUp();
   state.apply({ put: 'a' });
   const plain = watch(key('a'));
@@ -115,7 +116,7 @@ test('several revisions applied together come in one message', async (t) => {
   t.strictSame(story(sink, id), ['+0', '0>3 k1=v1 k2=v1 k3=v3']);
 });
 
-test('revisions that are applied but not handed out when a watch opens are told once or not at all', async (t) => {
+test('revisions that are applied but not yet dispatched when a watch opens are delivered at most once', async (t) => {
   const { state, hub, sink, watch } = setUp();
   watch(ALL);
   state.apply({ put: 'a' });
@@ -131,7 +132,7 @@ test('revisions that are applied but not handed out when a watch opens are told 
   t.strictSame(story(sink, all), ['+0', '0>2 a=v1 b=v2', '2>3 c=v3']);
 });
 
-test('a watch from the past reads the history page by page while writes go on', async (t) => {
+test('a watch from a past revision reads the history page by page while writes continue', async (t) => {
   const { state, hub, sink, watch } = setUp();
   state.pageEvents = 2;
   for (const name of ['a', 'b', 'c', 'd', 'e']) state.apply({ put: name });
@@ -148,7 +149,7 @@ test('a watch from the past reads the history page by page while writes go on', 
   t.equal(story(sink, id).at(-1), '6>7 g=v7');
 });
 
-test('a watch from the future waits for a replica that is behind', async (t) => {
+test('a watch from a future revision waits for a lagging replica to catch up', async (t) => {
   const { state, hub, sink, watch } = setUp();
   const id = watch(ALL, 3);
   for (const name of ['a', 'b']) state.apply({ put: name });
@@ -159,7 +160,7 @@ test('a watch from the future waits for a replica that is behind', async (t) => 
   t.strictSame(story(sink, id), ['+2', '2>4 c=v3 d=v4']);
 });
 
-test('a compacted revision cannot be watched, and the answer says where a watch can start', async (t) => {
+test('a compacted revision cannot be watched, and the error gives the revision at which a watch can start', async (t) => {
   const { state, sink, watch } = setUp();
   for (const name of ['a', 'b', 'c']) state.apply({ put: name });
   state.compact(2);
@@ -170,7 +171,7 @@ test('a compacted revision cannot be watched, and the answer says where a watch 
   t.strictSame(story(sink, id), ['+2', '2>3 c=v3']);
 });
 
-test('a watch whose place is compacted while it reads the history ends, and gets no part of the rest', async (t) => {
+test('a watch whose position is compacted while it reads the history ends, and receives no further events', async (t) => {
   const { state, hub, sink, watch } = setUp();
   state.pageEvents = 1;
   for (const name of ['a', 'b', 'c']) state.apply({ put: name });
@@ -184,7 +185,7 @@ test('a watch whose place is compacted while it reads the history ends, and gets
   t.equal(hub.size, 0);
 });
 
-test('a revision of a hundred thousand events comes in messages that fit a frame, each marked as a part', async (t) => {
+test('a revision of a hundred thousand events is split into messages that fit a frame, marked as partial', async (t) => {
   const { state, hub, sink, watch } = setUp();
   const names = Array.from({ length: 100_000 }, (_, i) => `k${i}`);
   const id = watch(ALL);
@@ -209,7 +210,7 @@ test('a revision of a hundred thousand events comes in messages that fit a frame
   }
 });
 
-test('messages with large values have about a mebibyte, or one event that is larger', async (t) => {
+test('messages with large values hold about one mebibyte, or a single larger event', async (t) => {
   const { state, hub, sink, watch } = setUp();
   const value = new Uint8Array(MIB);
   const id = watch(ALL, 0, true);
@@ -226,7 +227,7 @@ test('messages with large values have about a mebibyte, or one event that is lar
   t.strictSame(shape, ['created', 1, 1, 2]);
 });
 
-test('a client that does not read is told so once, costs no memory, and goes on where it was', async (t) => {
+test('a client that does not read is notified once that it is behind, costs no memory, and resumes where it stopped', async (t) => {
   const { state, hub, sink: slow, watch, ticks } = setUp();
   const quick = new FakeSink();
   const id = watch(ALL, 0, false, slow);
@@ -281,7 +282,7 @@ test('a client that stops reading in the middle of a large revision gets the res
   t.equal(events.length, 10_000, 'none twice');
 });
 
-test('a client that never reads loses its stalled watches after a minute, and is told where to go on', async (t) => {
+test('the stalled watches of a client that never reads end after a minute, with a resume revision', async (t) => {
   const { state, hub, sink, watch, ticks, traced } = setUp();
   const [stalled, idle] = [watch(key('a')), watch(key('b'))];
   state.apply({ put: 'a' });
@@ -303,7 +304,7 @@ test('a client that never reads loses its stalled watches after a minute, and is
   t.strictSame(traced, ['watch-too-slow']);
 });
 
-test('a stalled watch whose place is compacted and no longer in memory ends, and is told where it can restart', async (t) => {
+test('a stalled watch whose position is compacted and no longer in memory ends, with the revision at which to restart', async (t) => {
   const { state, hub, sink, watch, ticks } = setUp();
   const quick = new FakeSink();
   watch(ALL, 0, false, quick);
@@ -317,7 +318,7 @@ test('a stalled watch whose place is compacted and no longer in memory ends, and
   t.strictSame(story(sink, id), ['+0', '..0 behind', '!KVD_COMPACTED 1501']);
 });
 
-test('a client that reads the past quickly is not told that it is slow', async (t) => {
+test('a client that reads the history quickly is not marked as behind', async (t) => {
   const { state, sink, watch, ticks } = setUp();
   state.pageEvents = 1;
   for (let i = 0; i < 5; i += 1) state.apply({ put: 'a' });
@@ -334,7 +335,7 @@ test('a client that reads the past quickly is not told that it is slow', async (
   t.equal(story(sink, id).filter((text) => text.includes('behind')).length, 1);
 });
 
-test('after the state went back, events that are applied again are not told again', async (t) => {
+test('after the state is rolled back, reapplied events are not delivered again', async (t) => {
   const { state, hub, sink, watch } = setUp();
   const old = watch(ALL);
   for (const name of ['a', 'b', 'c']) state.apply({ put: name });
@@ -352,7 +353,7 @@ test('after the state went back, events that are applied again are not told agai
   t.strictSame(story(sink, fresh), ['+1', '1>2 b=v2', '2>3 c=v3', '3>4 d=v4', '4>5 e=v5']);
 });
 
-test('after a snapshot was installed, the skipped events come from the history, or are compacted', async (t) => {
+test('after a snapshot is installed, the skipped events come from the history, or are reported as compacted', async (t) => {
   for (const compacted of [0, 2]) {
     const { state, hub, sink, watch } = setUp();
     const id = watch(ALL);
@@ -375,7 +376,7 @@ test('after a snapshot was installed, the skipped events come from the history, 
   }
 });
 
-test('a read that was under way when the state was replaced does not count', async (t) => {
+test('a read that was in flight when the state was replaced is ignored', async (t) => {
   const { state, hub, sink, watch } = setUp();
   for (const name of ['a', 'b']) state.apply({ put: name });
   const id = watch(ALL, 1);
@@ -388,7 +389,7 @@ test('a read that was under way when the state was replaced does not count', asy
   t.strictSame(story(sink, id), ['+0', '0>3 a=v1 b=v2 c=v3']);
 });
 
-test('missing revisions are noticed without a notice that the state was replaced', async (t) => {
+test('missing revisions are detected even without a notification that the state was replaced', async (t) => {
   const { state, hub, sink, watch, traced } = setUp();
   const id = watch(ALL);
   state.install([{ put: 'a' }, { put: 'b' }], 0);
@@ -399,7 +400,7 @@ test('missing revisions are noticed without a notice that the state was replaced
   t.strictSame(story(sink, id), ['+0', '0>3 a=v1 b=v2 c=v3']);
 });
 
-test('a few reads run at a time, in order, and watches that want the same share one', async (t) => {
+test('history reads run a few at a time and in order, and watches with the same query share one', async (t) => {
   const { state, hub, watch } = setUp();
   for (let i = 0; i < 10; i += 1) state.apply({ put: `k${i}` });
   const sinks = Array.from({ length: 1_000 }, () => new FakeSink());
@@ -418,7 +419,7 @@ test('a few reads run at a time, in order, and watches that want the same share 
   t.equal(hub.size, 1_000);
 });
 
-test('an unreadable history ends its watches and is reported; one that is not there yet is asked for again', async (t) => {
+test('an unreadable history ends its watches and is reported; history that is not yet available is requested again', async (t) => {
   const failures: string[] = [];
   const { state, hub, sink, watch, ticks } = setUp({
     onStateFailure: (error) => failures.push(error.message),
@@ -445,15 +446,15 @@ test('an unreadable history ends its watches and is reported; one that is not th
   t.strictSame(story(sink, id), ['+1', '1>2 b=v2']);
 });
 
-test('a page that fails because the state went back is asked for again', async (t) => {
+test('a page read that fails because the state was rolled back is retried', async (t) => {
   const { state, hub, sink, watch, ticks } = setUp();
   state.pageEvents = 1;
   for (const name of ['a', 'b']) state.apply({ put: name });
   const id = watch(ALL, 1);
   state.reload(1);
   state.reads.shift()?.();
-  // The state went back, and the hub does not know it yet: it asks for a page of a revision that is not
-  // there.
+  // The state was rolled back, but the hub has not been notified yet, so it requests a page of a revision that does not
+  // exist.
   state.finishReads();
   hub.onStateReplaced();
   state.apply();
@@ -463,7 +464,7 @@ test('a page that fails because the state went back is asked for again', async (
   t.strictSame(story(sink, id), ['+0', '0>1 a=v1', '1>2 b=v2']);
 });
 
-test('an idle watcher is told about every five seconds how far all is known, a few watchers a tick', async (t) => {
+test('an idle watcher gets a progress notification about every five seconds, a few watchers per tick', async (t) => {
   const { state, hub, watch, ticks } = setUp();
   const sink = new FakeSink();
   const ids = Array.from({ length: 1_000 }, (_, i) => watch(key(`k${i}`), i === 7 ? 9 : 0, false, sink));
@@ -491,7 +492,7 @@ test('an idle watcher is told about every five seconds how far all is known, a f
   );
 });
 
-test('the number of watches is bounded, and an id that is used twice ends both watches', async (t) => {
+test('the number of watches is limited, and a duplicate id ends both watches', async (t) => {
   const { state, hub, sink, watch } = setUp({ watchesMax: 2 });
   state.apply({ put: 'a' });
   const [first, second] = [watch(ALL), watch(ALL)];
@@ -526,7 +527,7 @@ test('the state reports its revisions only while there are watches', async (t) =
   t.strictSame(story(sink, next), ['+0', '0>1 a=v1', '1>2 b=v2']);
 });
 
-test('a replica that stops ends all watches, and tells each where to go on', async (t) => {
+test('a stopping replica ends all watches, each with a resume revision', async (t) => {
   const { state, hub, sink, watch } = setUp();
   const [live, future] = [watch(key('z')), watch(ALL, 9)];
   state.apply({ put: 'a' });
@@ -541,7 +542,7 @@ test('a replica that stops ends all watches, and tells each where to go on', asy
   t.equal(hub.size, 0);
 });
 
-test('with ten thousand watchers of ten thousand keys, each change reaches the one that it concerns', async (t) => {
+test('with ten thousand watchers on ten thousand keys, each change reaches only the matching watcher', async (t) => {
   const { state, hub, watch } = setUp();
   const sinks = Array.from({ length: 100 }, () => new FakeSink());
   const ids = Array.from({ length: 10_000 }, (_, i) => watch(key(`k${i}`), 0, false, sinks[i % 100]));

@@ -5,7 +5,7 @@ import { Watcher, WatchClient, type WatchGroup } from '../src/watches/watcher.js
 import { WatchRanges } from '../src/watches/watch-ranges.js';
 import { FakeSink } from './watch-harness.js';
 
-/** Few different bytes, the highest among them, so that ranges overlap and some prefixes have no end. */
+/** Uses few distinct bytes, including 0xff, so that ranges overlap and some prefixes have no upper bound. */
 const bytes = fc
   .uint8Array({ maxLength: 3 })
   .map((raw) => raw.map((byte) => [0, 1, 0x61, 0xfe, 0xff][byte % 5] ?? 0));
@@ -26,7 +26,7 @@ function found(ranges: WatchRanges, key: Uint8Array): WatchGroup[] {
   return groups;
 }
 
-test('a key finds the groups whose ranges hold it, whatever came and went before', async (t) => {
+test('a key lookup finds the groups whose ranges contain the key, after any joins and leaves', async (t) => {
   const property = fc.property(fc.array(fc.tuple(range, fc.boolean())), fc.array(bytes), (given, keys) => {
     const ranges = new WatchRanges();
     const joined = given.map(([[from, to], stays]) => ({ from, to, stays, group: ranges.join(from, to) }));
@@ -48,7 +48,7 @@ test('a key finds the groups whose ranges hold it, whatever came and went before
   t.doesNotThrow(() => fc.assert(property, { numRuns: 1_000 }));
 });
 
-test('equal ranges share a group, which does not keep the bytes of the message that named it', async (t) => {
+test('equal ranges share a group, which does not retain the buffer of the request message', async (t) => {
   const ranges = new WatchRanges();
   // A slice of a Buffer shares its memory.
   const message = Buffer.of(1, 2, 3, 4);

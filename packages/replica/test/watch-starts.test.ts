@@ -4,7 +4,10 @@ import type { Pending } from '../src/requests/pending.js';
 import type { Watcher } from '../src/watches/watcher.js';
 import { type CurrentRevisionResult, WatchStarts } from '../src/watches/watch-starts.js';
 
-/** Where a watch begins that was asked for at revision 12, when this came in later and the question was repeated. */
+/**
+ * Returns the start revision of a watch requested at revision 12, when a write with `result` arrived after it and the
+ * query for the current revision was retried.
+ */
 function beginWith(result: CommandResult): number {
   const begins: unknown[] = [];
   let answer: (now: CurrentRevisionResult) => void = () => undefined;
@@ -23,12 +26,12 @@ function beginWith(result: CommandResult): number {
   return Number(begins[0]);
 }
 
-test('a watch from now on begins before the first change that came in later', async (t) => {
+test('a watch from now on starts before the first write that arrived after it', async (t) => {
   t.equal(beginWith({ type: 'put', revision: 13 }), 12);
   t.equal(beginWith({ type: 'deleted', revision: 14, deleted: 2 }), 13);
 });
 
-test('a request that changed nothing does not move it before what others knew', async (t) => {
+test('a request that changed nothing does not move the start to before a revision that others have seen', async (t) => {
   t.equal(beginWith({ type: 'deleted', revision: 13, deleted: 0 }), 14);
   t.equal(beginWith({ type: 'txn', revision: 13, succeeded: false, results: [] }), 14);
   t.equal(beginWith({ type: 'done' }), 14);

@@ -1,4 +1,4 @@
-/** Random and damaged frames for the decoders of peers' frames. */
+/** Fuzzes the decoders of peer frames with random and corrupted input. */
 import { KvdError } from '@kvd/protocol';
 import { fuzz, sample } from '../../protocol/test/fuzzer.js';
 import {

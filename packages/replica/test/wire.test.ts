@@ -1,4 +1,4 @@
-/** The bytes of messages between replicas and of records in the log. */
+/** The wire encoding of peer messages and of log records. */
 import assert from 'node:assert/strict';
 import {
   BATCH_BYTES_MAX,
@@ -50,7 +50,7 @@ function peerEnvelopes(frame: Uint8Array): PeerEnvelope[] {
   return envelopes;
 }
 
-t.test("the core's data is the same after encoding and decoding", async (t) => {
+t.test("the Paxos core's data types round-trip through encoding and decoding", async (t) => {
   const same = <T>(values: fc.Arbitrary<T>, codec: Codec<T>) =>
     holds(
       t,
@@ -63,7 +63,7 @@ t.test("the core's data is the same after encoding and decoding", async (t) => {
   same(gen.logEntry, logEntryCodec);
 });
 
-t.test('messages between replicas are the same after encoding and decoding, with their marker', async (t) => {
+t.test('peer messages round-trip through encoding and decoding, with their marker', async (t) => {
   holds(
     t,
     fc.property(fc.array(fc.tuple(uint, gen.peerMessage), { maxLength: 5 }), (pairs) => {
@@ -88,7 +88,7 @@ t.test('messages between replicas are the same after encoding and decoding, with
   );
 });
 
-t.test('a report names 128 replicas that are heard, and leaves out others', async (t) => {
+t.test('a report lists at most 128 reachable replicas, and omits the rest', async (t) => {
   const hears = Array.from({ length: 130 }, (_, i) => ({
     replicaId: 2 ** 31 - 1 - i,
     incarnation: inc('a'),
@@ -105,7 +105,7 @@ t.test('a report names 128 replicas that are heard, and leaves out others', asyn
   t.strictSame(envelope, { marker: 5, message: { ...report, hears: hears.slice(0, 128) } });
 });
 
-t.test('the bytes of messages between replicas', async (t) => {
+t.test('peer messages encode to the expected bytes', async (t) => {
   const a = 'aa'.repeat(16);
   const accept = {
     type: 'accept',
@@ -130,7 +130,7 @@ t.test('the bytes of messages between replicas', async (t) => {
   ]);
 });
 
-t.test('a message that does not fit the table is refused', async (t) => {
+t.test('a message that does not match the codec table is rejected', async (t) => {
   const a = 'aa'.repeat(16);
   const peer = (bytes: string) => () => decodePeerFrame(unhex(bytes), () => {});
   for (const [what, bytes] of [
@@ -179,12 +179,12 @@ t.test('an impossible configuration is refused', async (t) => {
   t.throws(() => reencode(configurationsCodec, [at, at]), BAD_FRAME, 'a slot twice');
 });
 
-t.test('identifiers are checked when they are written', async (t) => {
+t.test('identifiers are validated when they are encoded', async (t) => {
   t.throws(() => encodeAs(ballotCodec, { ...ballot, incarnation: 'none' }), { code: 'KVD_INTERNAL' });
 });
 
 t.test(
-  'a batch is the same after encoding and decoding, and has the bytes that a MessagePack library writes',
+  'a batch round-trips through encoding and decoding, and has the bytes that a MessagePack library writes',
   async (t) => {
     holds(
       t,
@@ -209,7 +209,7 @@ t.test(
   },
 );
 
-t.test('a batch keeps its bounds', async (t) => {
+t.test('the size limits of a batch are enforced, and malformed batches are rejected', async (t) => {
   const ballot = { counter: 1, replicaId: 1 };
   const full = Array.from({ length: BATCH_COMMANDS_MAX }, () => unhex('9101'));
   const bytes = encodeBatch({ ballot, clusterMs: 0, wallMs: 0, commands: full });

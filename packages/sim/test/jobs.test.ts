@@ -1,6 +1,7 @@
 /**
- * Queues in the state, beside the plain reference: random clients of all releases, leases that end, and hands that write
- * keys. Now and then the state is read from disk again. The keys must be the same after each slot.
+ * Differential test of the state machine's queues against the simple reference model, with random clients of all
+ * releases, ending leases and direct writes to queue keys. The state is occasionally reloaded from disk. The keys must
+ * be the same after each slot.
  */
 import {
   type Command,
@@ -79,7 +80,7 @@ class Pair {
     return results;
   }
 
-  /** Reads everything from disk again. */
+  /** Flushes the state and reloads it from disk. */
   async restart(): Promise<void> {
     this.state.freeze();
     for (const step of [this.state.writeFrozen.bind(this.state), this.state.reload.bind(this.state)])
@@ -125,7 +126,7 @@ function txn(...success: readonly TxnOperation[]): Command {
   return { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] };
 }
 
-/** What somebody may do now. */
+/** Picks a random command for the current state. */
 function draw(random: Random, pair: Pair, leases: readonly number[]): Command {
   const { reference, clusterMs } = pair;
   const id = random.pick(IDS);
@@ -146,7 +147,7 @@ function draw(random: Random, pair: Pair, leases: readonly number[]): Command {
         txn(op.put(`${QUEUE}step/${id}/0000${random.integer(1, 3)}`, '{"name":"s","result":1}')),
       ]);
     case -2: {
-      // The reference does not model what 0.4.0 makes of this.
+      // The reference does not model how 0.4.0 handles this.
       if (pair.level < STRICT_QUEUES_LEVEL) return txn(op.get('x'));
       const end = op.moveJob('q', id, 'done', { claim, value: random.pick([undefined, id]) });
       const again = op.enqueue('q', 'again', { id, attempts: random.integer(1, 3) });
@@ -189,7 +190,7 @@ function draw(random: Random, pair: Pair, leases: readonly number[]): Command {
         ? txn(op.delete(`${QUEUE}job/${id}`), op.delete(`${QUEUE}running/${id}`))
         : txn(op.delete(`${QUEUE}job/${id}`));
     case 11: {
-      // A client of 0.3.0 takes the first job.
+      // A 0.3.0 client claims the first job.
       const [place] = ready;
       if (place === undefined) return txn(op.get('x'));
       const taken = reference.versions.get(place)?.value ?? '';
@@ -223,7 +224,7 @@ function draw(random: Random, pair: Pair, leases: readonly number[]): Command {
   }
 }
 
-t.test('the state and the reference have the same jobs', async (t) => {
+t.test('the state machine and the reference model have the same jobs', async (t) => {
   for (const seed of seeds) {
     const random = new Random(seed, 'jobs');
     const pair = new Pair();
@@ -252,7 +253,7 @@ t.test('the state and the reference have the same jobs', async (t) => {
 });
 
 t.test(
-  'a limit that is set again counts what began before, though the queue was empty between',
+  'a rate limit that is set again counts earlier job starts, even if the queue was empty in between',
   async (t) => {
     const pair = new Pair();
     await pair.found();

@@ -1,4 +1,6 @@
-/** The lessons of the console: they are true, and a lesson cannot say what did not happen. */
+/**
+ * Tests that the console's lessons match the simulation, and that a lesson cannot state anything that did not happen.
+ */
 import fs from 'node:fs';
 import { test } from 'tap';
 import type { Lesson } from '../../console/src/scenarios/lesson.js';
@@ -6,13 +8,13 @@ import { PLANTED_BUGS } from '../src/bugs/index.js';
 import { LESSONS, narrateLesson, type NarratedLesson } from '../src/lessons/index.js';
 import { said, Story } from '../src/lessons/story.js';
 
-/** The console can read what the simulator tells. */
+/** Type check: the console can read the simulator's output. */
 const asShown = (told: NarratedLesson): Lesson => told;
 
 const SHOWN = new URL('../../console/src/scenarios/lessons.json', import.meta.url);
 const shown = JSON.parse(fs.readFileSync(SHOWN, 'utf8')) as { readonly name: string }[];
 
-/** For each lesson, a bug of the protocol that makes it untrue. */
+/** For each lesson, a planted protocol bug that makes it false. */
 const UNTRUE_WITH: Readonly<Record<string, string>> = {
   minority: 'small-quorum-odd',
   duel: 'accept-below-promise',
@@ -22,7 +24,7 @@ const UNTRUE_WITH: Readonly<Record<string, string>> = {
   'lost-disk': 'wiped-vote',
 };
 
-test('the console shows these lessons', async (t) => {
+test('the console shows the same lessons as the simulator defines', async (t) => {
   t.same(
     shown.map(({ name }) => name),
     LESSONS.map(({ name }) => name),
@@ -30,7 +32,7 @@ test('the console shows these lessons', async (t) => {
 });
 
 for (const lesson of LESSONS) {
-  test(`“${lesson.title}”: the console shows what the simulator gives`, async (t) => {
+  test(`“${lesson.title}”: the console's copy matches the simulator's output`, async (t) => {
     const told = asShown(await narrateLesson(lesson));
     t.same(
       JSON.parse(JSON.stringify(told)),
@@ -51,14 +53,14 @@ for (const lesson of LESSONS) {
     );
   });
 
-  test(`“${lesson.title}”: no replica with a wrong rule can play it`, async (t) => {
+  test(`“${lesson.title}”: the lesson fails on replicas with a planted bug`, async (t) => {
     const bug = PLANTED_BUGS.find(({ name }) => name === UNTRUE_WITH[lesson.name]);
     if (bug === undefined) throw new Error('no bug is named');
     await t.rejects(narrateLesson(lesson, bug), /not true|right answers|never came about/);
   });
 }
 
-test('a sentence is made of facts alone', async (t) => {
+test("a lesson's sentence may consist only of verified facts", async (t) => {
   const story = new Story(1);
   await story.open();
   story.tell((f) => said`${f.leads(1)}.`);

@@ -1,11 +1,11 @@
-/** Tests of members in the simulator: what plans contain, and which disks may be lost at once. */
+/** Membership in the simulator: which changes the plans contain, and which disks may be lost at the same time. */
 import { test } from 'tap';
 import { randomPlan } from '../src/plan/generate.js';
 import type { Fault, Plan } from '../src/plan/plan.js';
 import { planOf } from '../src/scenarios/index.js';
 import { simulate } from '../src/run/world.js';
 
-test('two seeds of five have spare machines, with few witnesses and every kind of change', (t) => {
+test('two in five seeds have spare machines, and plans have few witnesses and every kind of membership change', (t) => {
   const asked = new Set<string>();
   let withSpares = 0;
   for (let seed = 1; seed <= 500; seed++) {
@@ -34,7 +34,7 @@ test('two seeds of five have spare machines, with few witnesses and every kind o
   t.end();
 });
 
-/** A plan with three replicas on a good network and these faults. */
+/** A plan with three replicas, a healthy network and these faults. */
 function quiet(...faults: readonly Fault[]): Plan {
   const plan = planOf(1, 3, 'leader-wiped');
   return { ...plan, scenario: 'random', faults };

@@ -36,7 +36,7 @@ test('events run in order of time, and in the order they were added when times a
   t.end();
 });
 
-test('an event that another one adds runs after it, and none runs before its time', (t) => {
+test('an event scheduled by another event runs after it, and no event runs early', (t) => {
   const clock = new VirtualClock();
   const seen: string[] = [];
   clock.after(5, () => {
@@ -50,7 +50,7 @@ test('an event that another one adds runs after it, and none runs before its tim
   t.end();
 });
 
-test('the random streams of a seed differ from each other and are the same every time', (t) => {
+test('the random streams of a seed are distinct and deterministic', (t) => {
   const draw = (seed: number, name: string) => {
     const random = new Random(seed, name);
     return Array.from({ length: 20 }, () => random.integer(0, 999));
@@ -72,7 +72,7 @@ test('the random streams of a seed differ from each other and are the same every
   t.end();
 });
 
-test('plans are the same every time, keep to their bounds and contain every kind of fault', (t) => {
+test('plans are deterministic, stay within their bounds and contain every kind of fault', (t) => {
   const kinds = new Set<string>();
   const sizes = new Set<number>();
   for (let seed = 1; seed <= 300; seed++) {
@@ -93,7 +93,7 @@ test('plans are the same every time, keep to their bounds and contain every kind
   t.end();
 });
 
-test('a scenario has the replicas that it needs, faults and operations', (t) => {
+test('every scenario has enough replicas, faults and operations', (t) => {
   for (const scenario of SCENARIOS) {
     for (let seed = 1; seed <= 30; seed++) {
       const { replicas, faults, operations } = planOf(seed, null, scenario.name);
@@ -105,7 +105,7 @@ test('a scenario has the replicas that it needs, faults and operations', (t) => 
   t.end();
 });
 
-test('the journal tells runs apart by what happened, to whom and in which order', (t) => {
+test('the journal digest distinguishes runs by their events, the affected nodes and the order', (t) => {
   const digest = (...marks: [number, number, number][]) => {
     const clock = new VirtualClock();
     const journal = new RunJournal(clock, false);
@@ -125,7 +125,7 @@ test('the journal tells runs apart by what happened, to whom and in which order'
   t.end();
 });
 
-/** An outcome of a made-up run. */
+/** The outcome of a fake run. */
 function outcomeOf(plan: Plan, fails: boolean): Outcome {
   return {
     plan,
@@ -139,7 +139,7 @@ function outcomeOf(plan: Plan, fails: boolean): Outcome {
   };
 }
 
-/** `heard` gets the length of each frame that arrives. */
+/** A stub network node. The length of each frame that it receives is appended to `heard`. */
 const machine = (number: number, level = 0, heard: number[] = []): NetworkNode => ({
   number,
   id: number,
@@ -156,7 +156,7 @@ const machine = (number: number, level = 0, heard: number[] = []): NetworkNode =
   accepts: () => true,
 });
 
-test('an urgent frame may overtake long ones, unless a machine is too old for that', (t) => {
+test("an urgent frame may overtake long ones, unless a machine's version is too old for that", (t) => {
   const clock = new VirtualClock();
   const heard: number[] = [];
   const [one, two, old] = [machine(1, LEVEL), machine(2, LEVEL, heard), machine(3, 4)] as const;
@@ -192,7 +192,7 @@ test('an urgent frame may overtake long ones, unless a machine is too old for th
   t.end();
 });
 
-test('a long frame is seen arriving until its sender dies or the connection ends', (t) => {
+test('a long frame counts as arriving until its sender dies or the connection ends', (t) => {
   const clock = new VirtualClock();
   const [one, two, three] = [machine(1), machine(2), machine(3)] as const;
   const weather = { loss: 0, duplication: 0, reordering: 0, delayMs: 100, jitterMs: 0 };
@@ -246,7 +246,7 @@ test('a failing run is shrunk to the faults and operations that it needs', async
   t.equal(limited.runs, 5, 'it gives up in time');
 });
 
-test('shrinking does not accept another failure', async (t) => {
+test('shrinking does not accept a different failure', async (t) => {
   const plan = randomPlan(2, 3);
   const run = (part: Plan) =>
     Promise.resolve({
@@ -258,7 +258,7 @@ test('shrinking does not accept another failure', async (t) => {
   t.equal(selection.operations?.length, 6);
 });
 
-test('lists of faults and operations are read as they are printed', (t) => {
+test('printed lists of faults and operations can be parsed back', (t) => {
   for (const list of [[], [0], [1, 2, 3], [0, 2, 3, 9], [5, 7]]) {
     const text = formatIndices(list);
     const { selection } = parseOptions(['--seed', '1', '--faults', text, '--operations', text]);
@@ -270,7 +270,7 @@ test('lists of faults and operations are read as they are printed', (t) => {
   t.end();
 });
 
-test('progress is a line of text where there is no terminal', (t) => {
+test('progress is printed as a plain line when there is no terminal', (t) => {
   const lines: string[] = [];
   const plain = new Progress(2, { write: (text: string) => lines.push(text) });
   plain.add(null);

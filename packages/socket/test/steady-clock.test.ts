@@ -1,4 +1,4 @@
-/** How time passes on clocks that the test moves. */
+/** Tests how SteadyClock measures elapsed time, with fake system clocks that the test advances. */
 import t from 'tap';
 import { SteadyClock } from '../src/steady-clock.js';
 
@@ -15,7 +15,7 @@ function setUp(uptimeStepMs = 10) {
     at.wallMs += ms;
     at.uptimeMs += ms;
   };
-  /** Linux during sleep: the monotonic clock stands still. */
+  /** Simulates a suspend on Linux, during which the monotonic clock stops. */
   const sleep = (ms: number): void => {
     at.wallMs += ms;
     at.uptimeMs += ms;
@@ -33,7 +33,7 @@ t.test('setting the wall clock forward or back does not change the time', async 
   t.equal(passed(), 1_234, 'whole ms, which may go into a message');
 });
 
-t.test('sleep of the machine counts, each time', async (t) => {
+t.test('every system suspend counts as elapsed time', async (t) => {
   const { pass, sleep, passed } = setUp();
   pass(100);
   sleep(60_000);
@@ -43,15 +43,18 @@ t.test('sleep of the machine counts, each time', async (t) => {
   t.ok(Math.abs(passed() - 68_150) <= 10, `${passed()}`);
 });
 
-t.test('sleep counts even if the wall clock was set back by as much, within a second', async (t) => {
-  const { at, pass, sleep, passed } = setUp();
-  sleep(60_000);
-  at.wallMs -= 60_000;
-  pass(1_000);
-  t.ok(Math.abs(passed() - 61_000) <= 10, `${passed()}`);
-});
+t.test(
+  'a suspend is counted within a second, even if the wall clock was set back by the same amount',
+  async (t) => {
+    const { at, pass, sleep, passed } = setUp();
+    sleep(60_000);
+    at.wallMs -= 60_000;
+    pass(1_000);
+    t.ok(Math.abs(passed() - 61_000) <= 10, `${passed()}`);
+  },
+);
 
-t.test('an uptime in whole seconds is not taken for sleep', async (t) => {
+t.test('an uptime with one-second resolution is not mistaken for a suspend', async (t) => {
   const { at, pass, sleep, passed } = setUp(1_000);
   for (let i = 1; i <= 50; i += 1) {
     pass(330);

@@ -1,4 +1,4 @@
-/** The calls that make writes durable on other platforms and runtimes, observed on real files. */
+/** The system calls that make writes durable on other platforms and runtimes, observed on real files. */
 import { constants, fstatSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
@@ -13,7 +13,7 @@ const MACOS: Runtime = { ...LINUX, platform: 'darwin' };
 const DENO: Runtime = { ...LINUX, versions: { node: '22.0.0', deno: '2.3.6' } };
 const BUN: Runtime = { ...LINUX, versions: { node: '22.0.0', bun: '1.2.0' } };
 
-/** Notes when each flush begins and ends, and whether `isWritten` was true at its beginning. */
+/** Records when each flush starts and ends, and whether `isWritten` was true when it started. */
 class ObservedDrive {
   readonly events: string[] = [];
   readonly durability: Durability;
@@ -55,7 +55,7 @@ async function openDatabase(t: Test, runtime: Runtime): Promise<[LevelStore, Obs
   return [await LevelStore.open(folder, options), drive, folder];
 }
 
-test('on macOS a batch ends only after the drive is flushed, and so does every opening', async (t) => {
+test('on macOS, a batch or an open completes only after the drive cache is flushed', async (t) => {
   const [store, drive, folder] = await openDatabase(t, MACOS);
   t.same(drive.takeEvents(), ['flush', 'flushed']);
   await call<void>((done) => store.batch(OPS, done));
@@ -69,7 +69,7 @@ test('on macOS a batch ends only after the drive is flushed, and so does every o
   await call<void>((done) => store.close(done));
 });
 
-test('a flush that fails is a failed write, and no write follows it', async (t) => {
+test('a failed flush fails the write and later writes too', async (t) => {
   const [store, drive] = await openDatabase(t, MACOS);
   const write = (): Promise<void> => call<void>((done) => store.batch(OPS, done));
   drive.failure = Object.assign(new Error('EIO: i/o error, fdatasync'), { code: 'EIO' });
@@ -79,7 +79,7 @@ test('a flush that fails is a failed write, and no write follows it', async (t) 
   await call<void>((done) => store.close(done));
 });
 
-test('on Linux a batch costs no further call', async (t) => {
+test('on Linux, a batch needs no extra flush call', async (t) => {
   for (const runtime of [LINUX, DENO, BUN]) {
     const [store, drive] = await openDatabase(t, runtime);
     await call<void>((done) => store.batch(OPS, done));
@@ -88,7 +88,7 @@ test('on Linux a batch costs no further call', async (t) => {
   }
 });
 
-test('the write-ahead file relies on O_DSYNC only in Node.js on Linux', async (t) => {
+test('the WAL file relies on O_DSYNC only in Node.js on Linux', async (t) => {
   for (const runtime of [LINUX, MACOS, DENO, BUN, { ...LINUX, platform: 'freebsd' as const }]) {
     const folder = scratch(t);
     const path = join(folder, 'AHEAD');
@@ -104,7 +104,7 @@ test('the write-ahead file relies on O_DSYNC only in Node.js on Linux', async (t
   }
 });
 
-test('only Bun on macOS is warned about', async (t) => {
+test('only Bun on macOS gets a durability warning', async (t) => {
   for (const runtime of [LINUX, MACOS, DENO, BUN]) t.equal(durabilityOf(runtime).warning, null);
   t.match(durabilityOf({ ...BUN, platform: 'darwin' }).warning, /power cut may lose acknowledged writes/);
 });

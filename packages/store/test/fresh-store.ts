@@ -1,4 +1,4 @@
-/** Empty stores for a state, in memory and on disk, and the shortest way to run one command. */
+/** Test helpers: empty state stores, in memory and on disk, and a shorthand for running one command. */
 import type { Command, CommandResult } from '@kvd/protocol';
 import type { Test } from 'tap';
 import type { OrderedStore } from '../src/database/ordered-store.js';

@@ -23,13 +23,13 @@ export const IDENTITY = { replicaId: 1, incarnation: INCARNATION };
 export const BALLOT: Ballot = { counter: 3, ...IDENTITY };
 export const FOUNDING = '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3';
 
-/** The state of a directory that is not a witness's. */
+/** Returns the state of a directory that does not belong to a witness. */
 export function kept(state: OpenedDirectory['state']): KvState {
   if (state instanceof KvState) return state;
   throw new Error('a witness keeps no state');
 }
 
-/** A new folder, which is removed when the test ends. */
+/** A temporary directory that is removed when the test ends. */
 export function scratch(t: Test): string {
   const path = mkdtempSync(join(tmpdir(), 'kvd-store-'));
   t.teardown(() => rmSync(path, { recursive: true, force: true }));

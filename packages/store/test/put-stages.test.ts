@@ -1,4 +1,4 @@
-/** Runs the measurements that BENCHMARKS.md names, because no other code calls these functions in this way. */
+/** Runs the benchmarks listed in BENCHMARKS.md, because no other code calls these functions in this way. */
 import { execFile } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -6,7 +6,7 @@ import { test } from 'tap';
 
 const benchOf = (name: string): string => fileURLToPath(new URL(`../bench/${name}.mjs`, import.meta.url));
 
-test('what a put costs one replica, stage by stage', async (t) => {
+test('the benchmark of a put on one replica runs and reports the cost of each stage', async (t) => {
   const { stdout } = await promisify(execFile)(process.execPath, [
     benchOf('put-stages'),
     '--puts',
@@ -19,7 +19,7 @@ test('what a put costs one replica, stage by stage', async (t) => {
   t.match(lines[1], /^write of the log +\d+\.\d+ us CPU a put/);
 });
 
-test('what counts, scans and dumps cost', async (t) => {
+test('the benchmark of counts, scans and dumps runs and reports the expected key counts', async (t) => {
   const { stdout } = await promisify(execFile)(process.execPath, [benchOf('scans'), '--keys', '5000']);
   const counts = stdout
     .trim()

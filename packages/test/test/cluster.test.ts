@@ -1,4 +1,4 @@
-/** Clusters for tests: they start, fail on demand, and leave nothing behind. */
+/** Tests the test-cluster helper: clusters start, inject faults on demand, and leave nothing behind. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readdirSync } from 'node:fs';
@@ -7,7 +7,7 @@ import { startCluster } from '../src/index.js';
 
 const TIMEOUT_MS = 60_000;
 
-test('a program sees crashes, pauses and partitions as real clusters have them', async (t) => {
+test('a client keeps working when the leader is killed, paused or partitioned', async (t) => {
   const cluster = await startCluster({ replicas: 3, timeoutMs: TIMEOUT_MS });
   t.teardown(() => cluster.stop());
   const kv = await cluster.connect({ timeoutMs: TIMEOUT_MS });
@@ -27,7 +27,7 @@ test('a program sees crashes, pauses and partitions as real clusters have them',
   await t.rejects(startCluster({ replicas: 10 }), { message: /not a number from 1 to 9/ });
 });
 
-test('several clusters run at once, and each is gone when it is stopped', async (t) => {
+test('several clusters run concurrently, and each is unreachable once stopped', async (t) => {
   const clusters = await Promise.all(
     [1, 1, 1].map((replicas) => startCluster({ replicas, timeoutMs: TIMEOUT_MS })),
   );
@@ -36,7 +36,7 @@ test('several clusters run at once, and each is gone when it is stopped', async 
   for (const { url } of clusters) await t.rejects(fetch(url));
 });
 
-test('a cluster ends with the process that started it, also after kill -9', async (t) => {
+test('a cluster exits with its parent process, even after kill -9', async (t) => {
   const index = new URL('../dist/index.js', import.meta.url).href;
   const program = `
     const { startCluster } = await import(${JSON.stringify(index)});

@@ -66,7 +66,7 @@ interface Watching {
   readonly request: WatchRequest;
 }
 
-/** A listener whose replica is the test: it answers with `answer`, or keeps the requests. */
+/** Starts a listener with a mock replica, which records requests and optionally responds with `answer`. */
 async function startListener(
   t: Test,
   limits: Partial<ClientListenerLimits> = {},
@@ -142,7 +142,7 @@ async function dialled(t: Test, address: string) {
   return client;
 }
 
-test('requests of one turn arrive in one ws message, and so do their answers', async (t) => {
+test('requests of one event loop iteration are batched into one WebSocket message, and so are their responses', async (t) => {
   const { listener, asked, address, url } = await startListener(t);
   const client = await dialled(t, address);
   t.match(client.welcomes[0], { replicaId: 1, leaderId: 1, clusterId: CLUSTER });
@@ -171,7 +171,7 @@ test('requests of one turn arrive in one ws message, and so do their answers', a
   t.equal(raw.received.length, 2, 'three answers, one ws message');
 });
 
-test('only the first answer counts, and a client that left gets none', async (t) => {
+test('only the first response to a request is sent, and none after the client has disconnected', async (t) => {
   const { listener, asked, closed, address } = await startListener(t);
   const client = await dialled(t, address);
   client.socket.send(1, put(new Uint8Array(1_000)));
@@ -192,7 +192,7 @@ test('only the first answer counts, and a client that left gets none', async (t)
   t.equal(client.errors.length, 0, 'nothing is said after the client itself closed');
 });
 
-test('watches and their messages travel among requests and answers, in order', async (t) => {
+test('watches and their messages are multiplexed with requests and responses, in order', async (t) => {
   const { listener, asked, watching, unwatched, url, address } = await startListener(t);
   const client = await dialled(t, address);
   client.socket.watch(5, watchA);
@@ -238,7 +238,7 @@ test('watches and their messages travel among requests and answers, in order', a
   t.strictSame(client.told[3], [5, { type: 'created', revision: 8 }], 'and nothing in between');
 });
 
-test('a watch that has ended makes room for another; one above the limit ends at once', async (t) => {
+test('an ended watch frees capacity for another; a watch above the limit ends immediately', async (t) => {
   const { listener, watching, unwatched, closed, address } = await startListener(t, { watchesMax: 2 });
   const client = await dialled(t, address);
   for (const id of [1, 2, 3]) client.socket.watch(id, watchA);
@@ -290,7 +290,7 @@ test('the largest event can be sent, and the unread bytes are counted and bounde
   const sink = watching[1]?.sink;
   t.ok((sink?.bufferedBytes ?? 0) < KIB);
   let sent = 0;
-  // The sender should have stopped long before. Even then a client must not cost more than this.
+  // The sender should have applied backpressure long before. Even if it does not, a client's buffer must stay bounded.
   for (; sent < 1_000 && closed.length === 0; sent += 1) {
     sink?.tell(1, eventsOf(MIB));
     await turn();
@@ -300,7 +300,7 @@ test('the largest event can be sent, and the unread bytes are counted and bounde
   t.equal(client.errors.length, 0, 'the other one goes on');
 });
 
-test('clients are told of a new leader and of changed members', async (t) => {
+test('clients are notified of a new leader and of membership changes', async (t) => {
   const { listener, state, address } = await startListener(t);
   const clients = [await dialled(t, address), await dialled(t, address)];
   state.leaderId = 3;
@@ -309,7 +309,7 @@ test('clients are told of a new leader and of changed members', async (t) => {
   t.pass('they know');
 });
 
-test('a client that breaks the protocol is told why with a code and disconnected, and the others go on', async (t) => {
+test('a client that violates the protocol gets an error code and is disconnected, and other clients are unaffected', async (t) => {
   const { log, asked, address, url } = await startListener(t);
   const other = await dialled(t, address);
   const helloAnd = (...bytes: Uint8Array[]) => Buffer.concat([helloBytes(), ...bytes]);
@@ -356,7 +356,7 @@ test('a client that breaks the protocol is told why with a code and disconnected
   await until('the other is served', () => asked.length === before + 1);
 });
 
-/** The code of the last error about the connection (request id 0). */
+/** The code of the last connection-level error (request id 0). */
 function lastError(stranger: Stranger): string {
   let code = '';
   for (const frame of stranger.received) {
@@ -373,7 +373,7 @@ function lastError(stranger: Stranger): string {
 const codeOf = (id: number, response: Response): string =>
   id === 0 && response.type === 'error' ? response.code : '';
 
-test('an invalid request is answered with its error, and the others in its message are served', async (t) => {
+test('an invalid request gets an error response, and the other requests in its message are served', async (t) => {
   const { asked, url } = await startListener(t, {}, ({ sink, requestId }) => sink.reply(requestId, done));
   const client = await Stranger.open(t, url);
   const emptyKey = Buffer.from('93020995020501c40000', 'hex');
@@ -397,7 +397,7 @@ test('an invalid request is answered with its error, and the others in its messa
   t.equal(client.closed, null);
 });
 
-test('a client without a hello, with half a message or without a sign of life is cut in bounded time', async (t) => {
+test('a client that sends no hello, sends a partial message or stays silent is disconnected in bounded time', async (t) => {
   const limits = { handshakeMs: 60, tickMs: 20, pingAfterMs: 40, silentMaxMs: 200 };
   const { listener, closed, url, address, log } = await startListener(t, limits);
   const mute = await Stranger.open(t, url);
@@ -419,7 +419,7 @@ test('a client without a hello, with half a message or without a sign of life is
   t.equal(idle.errors.length, 0);
 });
 
-test('half-sent messages of many clients are bounded together', async (t) => {
+test('the total size of partial messages across all clients is bounded', async (t) => {
   const limits = { tickMs: 20, pingAfterMs: 60_000, silentMaxMs: 60_000, unfinishedBytesMax: 3 * MIB };
   const { listener, address, log } = await startListener(t, limits);
   const senders = [];
@@ -436,7 +436,7 @@ test('half-sent messages of many clients are bounded together', async (t) => {
   t.ok(listener.stats().connections >= 2, 'and no more than that');
 });
 
-test('a client that asks and never reads is held back, then refused, then cut', async (t) => {
+test('a client that sends requests and never reads gets backpressure, then rejections, and is then disconnected', async (t) => {
   const limits = {
     bufferedSoftBytes: 256 * KIB,
     bufferedHardBytes: 4 * MIB,
@@ -465,7 +465,7 @@ test('a client that asks and never reads is held back, then refused, then cut', 
   t.equal(listener.stats().bufferedBytes, 0);
 });
 
-test('a client that reads late gets what fits, and KVD_OVERLOADED for the rest', async (t) => {
+test('a slow reader gets the responses that fit in the buffer, and KVD_OVERLOADED for the rest', async (t) => {
   const limits = { bufferedSoftBytes: 256 * KIB, bufferedHardBytes: 2 * MIB };
   const { asked, url } = await startListener(t, limits, ({ sink, requestId, request }) => {
     sink.reply(requestId, request.type === 'get' ? entryOf(512 * KIB) : done);
@@ -499,7 +499,7 @@ test('a client that reads late gets what fits, and KVD_OVERLOADED for the rest',
   await until('it is served again', () => slow.received.length === 1);
 });
 
-test('a client that reads none of many small answers is cut once the replica has answered', async (t) => {
+test('a client that reads none of many small responses is disconnected after the replica has finished responding', async (t) => {
   const order: string[] = [];
   const { asked, closed, log, address } = await startListener(t, { bufferedHardBytes: 10 * KIB });
   const client = await dialled(t, address);
@@ -514,7 +514,7 @@ test('a client that reads none of many small answers is cut once the replica has
   t.match(log.named('client-cut')[0]?.fields['reason'], /bytes of answers unread/);
 });
 
-test('unanswered requests are bounded by number and bytes, for one connection and for all', async (t) => {
+test('pending requests are bounded by count and bytes, per connection and in total', async (t) => {
   const overloaded = async (limits: Partial<ClientListenerLimits>, ...requests: Request[]) => {
     const { listener, asked, address } = await startListener(t, limits);
     const client = await dialled(t, address);
@@ -560,7 +560,7 @@ test('a thousand idle clients are served, and one above the limit is refused', a
   await until('all are gone', () => listener.stats().connections === 0);
 });
 
-test('a listener that closes tells its clients and accepts no more', async (t) => {
+test('a closing listener notifies its clients and accepts no new connections', async (t) => {
   const { listener, asked, address } = await startListener(t);
   const client = await dialled(t, address);
   client.socket.send(1, get('a'));
@@ -575,7 +575,7 @@ test('a listener that closes tells its clients and accepts no more', async (t) =
   t.equal(late.errors[0]?.code, 'KVD_OVERLOADED');
 });
 
-test('a client socket says once why it could not connect', async (t) => {
+test('a client socket reports a connection failure exactly once, with its cause', async (t) => {
   const gone = await listen(t, () => {});
   await gone.kill();
   const garbage = new WebSocketServer({ noServer: true });

@@ -1,4 +1,6 @@
-/** Real servers, sockets and meshes on 127.0.0.1. All are closed when a test ends. */
+/**
+ * Test harness for the transport: real servers, sockets and peer meshes on 127.0.0.1. All are closed when a test ends.
+ */
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server } from 'node:http';
 import { type AddressInfo, connect, createServer as createTcpServer, type Socket } from 'node:net';
@@ -12,7 +14,7 @@ import { PeerMesh, type PeerMeshOptions } from '../src/index.js';
 
 const DEADLINE_MS = 15_000;
 
-/** Waits until `condition` holds. If it never does, the error says `what`. */
+/** Waits until `condition` holds. On timeout, the error message includes `what`. */
 export async function until(what: string, condition: () => boolean): Promise<void> {
   const startedMs = performance.now();
   while (!condition()) {
@@ -21,7 +23,7 @@ export async function until(what: string, condition: () => boolean): Promise<voi
   }
 }
 
-/** Resolves after this turn of the event loop and everything scheduled for right after it. */
+/** Resolves after this event loop iteration and everything scheduled to run immediately after it. */
 export const turn = (): Promise<void> => new Promise((resolve) => setImmediate(() => setImmediate(resolve)));
 
 export interface Logged {
@@ -47,7 +49,7 @@ export type Upgrade = (request: IncomingMessage, socket: Duplex, head: Buffer) =
 export interface Listening {
   readonly address: string;
   readonly port: number;
-  /** Cuts all connections and stops listening, like a killed process. */
+  /** Drops all connections and stops listening, like a killed process. */
   kill(): Promise<void>;
 }
 
@@ -73,7 +75,7 @@ export async function listen(t: Test, onUpgrade: Upgrade, port = 0): Promise<Lis
   return { address: `127.0.0.1:${bound}`, port: bound, kill };
 }
 
-/** A plain ws connection that records what it receives and how it ends. */
+/** A raw WebSocket connection that records what it receives and how it is closed. */
 export class Stranger {
   readonly ws: WebSocket;
   readonly received: Uint8Array[] = [];
@@ -100,7 +102,7 @@ export class Stranger {
     return stranger;
   }
 
-  /** As if its process was gone: nobody answers at this end. */
+  /** Stops responding to pings, as if the process had died. */
   fallSilent(): void {
     this.ws.pong = () => undefined;
   }
@@ -111,7 +113,7 @@ export class Stranger {
   }
 }
 
-/** A TCP connection after the upgrade to ws. It answers no pings. */
+/** A raw TCP connection after the WebSocket upgrade. It does not respond to pings. */
 export async function bareUpgraded(t: Test, address: string, path: string): Promise<Socket> {
   const [host, port] = address.split(':');
   const socket = connect(Number(port), host);
@@ -126,7 +128,7 @@ export async function bareUpgraded(t: Test, address: string, path: string): Prom
   return socket;
 }
 
-/** A ws frame from a client, with a mask of zeros. `announced` is the length in its header. */
+/** A client WebSocket frame with an all-zero mask. `announced` is the length in its header. */
 export function clientFrame(payload: Uint8Array, announced = payload.length): Uint8Array {
   const header = Buffer.alloc(14);
   header[0] = 0x82;
@@ -140,7 +142,7 @@ export const incarnation = (digit: string): string => digit.repeat(32);
 /** Records the calls of a replica's handler: `+2` connected, `-2` disconnected, and the frames. */
 export class Told {
   readonly links: string[] = [];
-  /** The levels of the replicas that connected. */
+  /** The cluster versions that the connecting replicas support. */
   readonly levels: number[] = [];
   readonly frames: { readonly from: number; readonly incarnation: string; readonly bytes: Uint8Array }[] = [];
 
@@ -208,7 +210,7 @@ export async function startNode(
   return { id, mesh, told, log, server, address: server.address };
 }
 
-/** A way to `port` that carries nothing from the dialler while it is closed. */
+/** A TCP proxy to `port` that forwards nothing from the dialing side while the gate is closed. */
 export class Gate {
   private readonly near = new Set<Socket>();
   private constructor(readonly address: string) {}

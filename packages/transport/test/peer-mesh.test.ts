@@ -15,7 +15,7 @@ import {
   until,
 } from './harness.js';
 
-/** The first byte of a ws pong. */
+/** The first byte of a WebSocket pong frame. */
 const PONG = 0x8a;
 
 const peersOf = (...nodes: Node[]) => nodes.map(({ id, address }) => ({ id, address }));
@@ -34,14 +34,14 @@ const stats = (node: Node) => {
   return peer;
 };
 
-/** A connection on which `bytes` is the first message. */
+/** Opens a raw connection and sends `bytes` as its first message. */
 async function stranger(t: Test, node: Node, bytes: Uint8Array): Promise<Stranger> {
   const opened = await Stranger.open(t, `ws://${node.address}/peer`);
   opened.ws.send(bytes);
   return opened;
 }
 
-/** A peer with id 2 that answers the hello and then does what the test says. */
+/** A mock peer with id 2 that responds to the hello and then behaves as the test specifies. */
 async function fakePeer(t: Test, onConnection: (ws: WebSocket) => void) {
   const server = new WebSocketServer({ noServer: true });
   return listen(t, (request, socket, head) => {
@@ -49,7 +49,7 @@ async function fakePeer(t: Test, onConnection: (ws: WebSocket) => void) {
   });
 }
 
-test('a link is cut at one end, and mended; others stay', async (t) => {
+test('a link is partitioned at one end and then healed; other links stay up', async (t) => {
   const nodes = await Promise.all([1, 2, 3].map((id) => startNode(t, id)));
   const [a, b, c] = nodes as [Node, Node, Node];
   for (const node of nodes) node.mesh.setPeers(peersOf(...nodes));
@@ -67,7 +67,7 @@ test('a link is cut at one end, and mended; others stay', async (t) => {
   await until('the link is back', isWhole);
 });
 
-test('replicas connect, and messages of one turn arrive in one ws message, in order', async (t) => {
+test('replicas connect, and messages of one event loop iteration arrive in one WebSocket message, in order', async (t) => {
   const [a, b] = await pair(t);
   t.strictSame([a.told.links, b.told.links], [['+22'], ['+11']]);
   const sent = Array.from({ length: 100 }, (_, i) => Uint8Array.of(0x91, i));
@@ -82,7 +82,7 @@ test('replicas connect, and messages of one turn arrive in one ws message, in or
   t.equal(stats(b).framesReceived, 1);
 });
 
-test('a large message is sent alone, in its place', async (t) => {
+test('a large message is sent unbatched, and keeps its position in the order', async (t) => {
   const [a, b] = await pair(t);
   const large = new Uint8Array(3_000_000).fill(1);
   for (const bytes of [Uint8Array.of(0), large, Uint8Array.of(2), Uint8Array.of(3)]) a.mesh.send(2, bytes);
@@ -99,14 +99,14 @@ test('a large message is sent alone, in its place', async (t) => {
   t.equal(a.mesh.send(3, Uint8Array.of(1)), false, 'to nobody');
 });
 
-test('a peer that knows the same members by other addresses is accepted', async (t) => {
+test('a peer that lists the same members under different addresses is accepted', async (t) => {
   const node = await startNode(t, 1, { founding: '1=h:1,2=h:2' });
   const stranger = await Stranger.open(t, `ws://${node.address}/peer`);
   stranger.ws.send(hello(2, { founding: '2=moved:2,1=moved:1' }));
   await until('it is a peer', () => node.told.links.length === 1);
 });
 
-test('a hello that does not fit is refused with a code, a reason and one line in the log', async (t) => {
+test('an incompatible hello is rejected with a code, a reason and one log line', async (t) => {
   const clusterId = incarnation('c');
   const founding = '1=h:1,2=h:2';
   const founder = await startNode(t, 1, { founding });
@@ -147,7 +147,7 @@ test('a hello that does not fit is refused with a code, a reason and one line in
   t.strictSame(node.told.links, ['+77']);
 });
 
-test('an unknown cluster or founding list fits any other', async (t) => {
+test('an unknown cluster id or founding member list is compatible with any other', async (t) => {
   const a = await startNode(t, 1, { clusterId: incarnation('c'), founding: '1=h:1,2=h:2' });
   const b = await startNode(t, 2);
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
@@ -160,7 +160,7 @@ test('an unknown cluster or founding list fits any other', async (t) => {
   t.strictSame(b.told.links, ['+11', '-11']);
 });
 
-test('a peer that answers with another id than was dialled is refused', async (t) => {
+test('a peer that responds with a different id than the one dialed is rejected', async (t) => {
   const a = await startNode(t, 1);
   const b = await startNode(t, 2);
   a.mesh.setPeers([{ id: 3, address: b.address }]);
@@ -169,7 +169,7 @@ test('a peer that answers with another id than was dialled is refused', async (t
   t.equal(stats(a).connected, false);
 });
 
-test('a peer is found wherever it may be, and so are members that nobody has named', async (t) => {
+test('a peer is found at any of its candidate addresses, and unlisted members are discovered too', async (t) => {
   const [a, b, c, d] = (await Promise.all([1, 2, 3, 4].map((id) => startNode(t, id)))) as [
     Node,
     Node,
@@ -215,7 +215,7 @@ test('invalid bytes from a peer close its connection only', async (t) => {
   await until('b is heard', () => a.told.frames.length === 1);
 });
 
-test('a peer that closes each connection at once is dialled with growing pauses', async (t) => {
+test('a peer that closes each connection immediately is redialed with exponential backoff', async (t) => {
   let dials = 0;
   const garbage = await fakePeer(t, (ws) => {
     dials += 1;
@@ -231,7 +231,7 @@ test('a peer that closes each connection at once is dialled with growing pauses'
   t.equal(node.log.named('peer-refused').length, 1);
 });
 
-test('a peer that sends no hello, or half of one, is cut', async (t) => {
+test('a peer that sends no hello, or a partial one, is disconnected', async (t) => {
   const limits = { handshakeMs: 50, tickMs: 20, pingAfterMs: 20, silentMaxMs: 200 };
   const node = await startNode(t, 1, { limits });
   const mute = await Stranger.open(t, `ws://${node.address}/peer`);
@@ -246,7 +246,7 @@ test('a peer that sends no hello, or half of one, is cut', async (t) => {
   t.strictSame(node.told.links, []);
 });
 
-test('a half-sent message and a half-open connection end in bounded time', async (t) => {
+test('a partial message and a half-open connection time out in bounded time', async (t) => {
   const limits = { tickMs: 20, pingAfterMs: 20, silentMaxMs: 200 };
   const node = await startNode(t, 1, { limits });
   const half = await bareUpgraded(t, node.address, '/peer');
@@ -268,7 +268,7 @@ test('a half-sent message and a half-open connection end in bounded time', async
   t.equal(alive.closed, null, 'a peer that answers pings stays connected');
 });
 
-test('a slow message arrives however long it takes, and its sender gets signs of life meanwhile', async (t) => {
+test('a slow message arrives however long it takes, and its sender receives pongs meanwhile', async (t) => {
   const limits = { tickMs: 20, pingAfterMs: 20, silentMaxMs: 200 };
   const node = await startNode(t, 1, { limits });
   const slow = await bareUpgraded(t, node.address, '/peer');
@@ -308,7 +308,7 @@ async function gated(t: Test, options: Parameters<typeof startNode>[2] = {}): Pr
 const LONG = new Uint8Array(100_000).fill(1);
 const URGENT = Uint8Array.of(2);
 
-test('an urgent message overtakes long ones that are on their way', async (t) => {
+test('an urgent message overtakes large messages in flight', async (t) => {
   const [a, b, gate] = await gated(t);
   t.equal(a.mesh.isLate(2), false);
   t.equal(a.mesh.sendAhead(2, URGENT), false, 'there is nothing to overtake');
@@ -328,7 +328,7 @@ test('an urgent message overtakes long ones that are on their way', async (t) =>
   t.match(stats(b), { framesReceived: 11, bytesReceived: 1_000_001 });
 });
 
-test('a peer of an early release gets nothing ahead', async (t) => {
+test('a peer running an early release is sent no urgent messages out of order', async (t) => {
   const [a, , gate] = await gated(t, { level: 4 });
   gate.set(false);
   for (let i = 0; i < 10; i += 1) a.mesh.send(2, LONG);
@@ -336,7 +336,7 @@ test('a peer of an early release gets nothing ahead', async (t) => {
   t.equal(a.mesh.sendAhead(2, URGENT), false);
 });
 
-test('urgent messages do not keep a peer alive whose own connection is dead', async (t) => {
+test('urgent messages do not keep a peer alive when its main connection is dead', async (t) => {
   const [a, b, gate] = await gated(t);
   gate.set(false);
   for (let i = 0; i < 10; i += 1) a.mesh.send(2, LONG);
@@ -348,7 +348,7 @@ test('urgent messages do not keep a peer alive whose own connection is dead', as
   t.equal(stats(a).connected, true);
 });
 
-test('a killed peer is noticed at once, and connected as soon as it is back', async (t) => {
+test('a killed peer is detected immediately, and reconnected as soon as it is back', async (t) => {
   const [a, b] = await pair(t);
   b.mesh.close();
   await b.server.kill();
@@ -366,7 +366,7 @@ test('a killed peer is noticed at once, and connected as soon as it is back', as
   await until('it arrives', () => again.told.frames.length === 1);
 });
 
-test('a peer that connects to us is dialled at once, without the rest of the pause', async (t) => {
+test('a peer that connects to us is dialed immediately, skipping the remaining backoff', async (t) => {
   const limits = { backoffMinMs: 600_000, backoffMaxMs: 600_000 };
   const a = await startNode(t, 1, { limits });
   const gone = await startNode(t, 2);
@@ -394,7 +394,7 @@ test('a newer connection of an incarnation replaces the older one', async (t) =>
   t.equal(node.told.links[3], '-22');
 });
 
-test('nobody listens to two processes on copies of one directory, until one has gone', async (t) => {
+test('two processes on copies of one data directory are both ignored until one exits', async (t) => {
   const a = await startNode(t, 1, { limits: { twinAloneMs: 300 } });
   const limits = { backoffMaxMs: 50, logIntervalMs: 0 };
   const twins = [await startNode(t, 2, { limits }), await startNode(t, 2, { limits })] as const;
@@ -416,7 +416,7 @@ test('nobody listens to two processes on copies of one directory, until one has 
   t.strictSame(a.mesh.twinReports, []);
 });
 
-test('at a replica that does not lead, the one that is left knows why it waits, and is believed in the end', async (t) => {
+test('at a non-leader, the surviving duplicate incarnation learns why it is ignored, and is eventually accepted', async (t) => {
   const a = await startNode(t, 1, { limits: { twinAloneMs: 200 } });
   a.told.leads = false;
   const limits = { backoffMaxMs: 50, twinAloneMs: 200 };
@@ -431,7 +431,7 @@ test('at a replica that does not lead, the one that is left knows why it waits, 
   t.notOk(a.told.links.includes('!22'), 'its directory is not given up');
 });
 
-test('a replica that is dialled under the number of another one keeps its good connection', async (t) => {
+test("a replica that is dialed under another replica's id keeps its valid connection", async (t) => {
   const [a, b] = await pair(t);
   // Replica 3 is gone, and replica 2 has its address.
   a.mesh.setPeers([...peersOf(b), { id: 3, address: b.address }]);
@@ -440,7 +440,7 @@ test('a replica that is dialled under the number of another one keeps its good c
   t.strictSame(b.told.links, ['+11'], 'the connection of the first link is as it was');
 });
 
-test('two processes with the same id can both connect and be heard', async (t) => {
+test('two processes with the same id but different incarnations can both connect and deliver messages', async (t) => {
   const [a, b] = await pair(t);
   const elsewhere = await startNode(t, 2, { identity: { replicaId: 2, incarnation: incarnation('b') } });
   elsewhere.mesh.setPeers(peersOf(a));
@@ -462,7 +462,7 @@ test('two processes with the same id can both connect and be heard', async (t) =
   t.strictSame(a.told.links, ['+22', '+2b', '-2b'], 'and the first is not');
 });
 
-test('a peer with a new address is dialled there', async (t) => {
+test('a peer whose address changes is dialed at the new address', async (t) => {
   const [a, b] = await pair(t);
   const moved = await startNode(t, 2, { identity: { replicaId: 2, incarnation: incarnation('b') } });
   a.mesh.setPeers(peersOf(a, moved));
@@ -474,7 +474,7 @@ test('a peer with a new address is dialled there', async (t) => {
   t.equal(b.told.frames.length, 0);
 });
 
-test('a limited number of strangers can connect, and peers always can', async (t) => {
+test('a limited number of non-members can connect, and members always can', async (t) => {
   const node = await startNode(t, 1, { limits: { strangersMax: 2 } });
   node.mesh.setPeers([{ id: 2, address: '127.0.0.1:1' }]);
   const fourth = await stranger(t, node, hello(4));
@@ -498,7 +498,7 @@ test('a limited number of strangers can connect, and peers always can', async (t
   await until('there is room again', () => node.told.links.includes('+2b'));
 });
 
-test('a peer that does not read costs bounded memory, and the rest is dropped', async (t) => {
+test('a peer that does not read uses bounded memory, and excess messages are dropped', async (t) => {
   const deaf = await fakePeer(t, (ws) => {
     ws.once('message', () => {
       ws.send(hello(2));
@@ -522,7 +522,7 @@ test('a peer that does not read costs bounded memory, and the rest is dropped', 
   t.equal(node.log.named('peer-link-full').length, 1, 'logged once, not for each');
 });
 
-test('connections from strangers are bounded', async (t) => {
+test('the number of incoming connections without a handshake is bounded', async (t) => {
   const node = await startNode(t, 1, { limits: { incomingMax: 2, handshakeMs: 60_000 } });
   await Stranger.open(t, `ws://${node.address}/peer`);
   await Stranger.open(t, `ws://${node.address}/peer`);
@@ -531,7 +531,7 @@ test('connections from strangers are bounded', async (t) => {
   t.equal(third.status, 503);
 });
 
-test('removed peers are left, moved ones are dialled again, impossible addresses do no harm', async (t) => {
+test('removed peers are disconnected, moved peers are redialed, and invalid addresses are harmless', async (t) => {
   const [a, b] = await pair(t);
   const c = await startNode(t, 3);
   a.mesh.setPeers([...peersOf(a, c), { id: 4, address: 'not an address' }]);
@@ -546,7 +546,7 @@ test('removed peers are left, moved ones are dialled again, impossible addresses
   await until('it is another replica there', () => a.log.named('peer-refused').length === 1);
 });
 
-test('a closed mesh sends what waits, and then nothing', async (t) => {
+test('closing a mesh flushes queued messages, and nothing is sent afterwards', async (t) => {
   const [a, b] = await pair(t, { limits: { ...DEFAULT_PEER_LIMITS } });
   a.mesh.send(2, Uint8Array.of(9));
   a.mesh.close();
@@ -562,7 +562,7 @@ test('a closed mesh sends what waits, and then nothing', async (t) => {
   t.equal(a.told.links.length, links);
 });
 
-test('peers exchange their levels, and one that sends none has level 0', async (t) => {
+test('peers exchange their supported cluster versions, and one that sends none has version 0', async (t) => {
   const a = await startNode(t, 1, { level: 3 });
   const b = await startNode(t, 2, { level: 2 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
@@ -574,7 +574,7 @@ test('peers exchange their levels, and one that sends none has level 0', async (
   t.equal(a.told.levels[1], 0);
 });
 
-test("both ends refuse a replica that does not understand the cluster's level", async (t) => {
+test('both ends reject a replica that does not support the cluster version', async (t) => {
   const a = await startNode(t, 1, { level: 1 });
   const b = await startNode(t, 2, { level: 0 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));

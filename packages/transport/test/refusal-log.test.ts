@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { RefusalLog } from '../src/log-limits.js';
 
-test('a client that is refused a thousand things fills a few lines, and the last one says how many', async (t) => {
+test('a thousand rejections of one client produce a few log lines, and the last reports how many were suppressed', async (t) => {
   const lines: Readonly<Record<string, unknown>>[] = [];
   const log = new RefusalLog((fields) => void lines.push(fields), 50);
   for (let n = 0; n < 1_000; n += 1) log.note('ann', 10, `key ${n}`, { by: 'ann', url: `key ${n}` });

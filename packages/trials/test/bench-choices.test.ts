@@ -8,7 +8,7 @@ import { seededRandom } from '../src/random.js';
 
 const DRAWS = 200_000;
 
-/** Counts how often each number came. */
+/** Counts how often each number is drawn. */
 function drawn(next: () => number, draws = DRAWS): Map<number, number> {
   const counts = new Map<number, number>();
   for (let i = 0; i < draws; i++) {
@@ -23,15 +23,14 @@ function isLikely(count: number, probability: number, draws = DRAWS): boolean {
   return Math.abs(count - draws * probability) < 5 * Math.sqrt(draws * probability * (1 - probability));
 }
 
-t.test('zipfian: each rank comes as often as the formula says', async (t) => {
+t.test('zipfian: the frequency of each rank matches the formula', async (t) => {
   const items = 1_000;
   const zipfian = new Zipfian(seededRandom(7), items);
   const counts = drawn(() => zipfian.next());
   const zeta = zetaBetween(0, items, THETA);
   const share = (rank: number): number => 1 / (rank + 1) ** THETA / zeta;
   for (const rank of [0, 1]) t.ok(isLikely(counts.get(rank) ?? 0, share(rank)), `rank ${rank}, exactly`);
-  // Higher ranks are an approximation. It is good to a sixth for one rank, and to a twentieth for many
-  // together.
+  // Higher ranks are approximated: to within 1/6 for a single rank, and to within 1/20 for many ranks together.
   for (let rank = 2; rank < 20; rank++) {
     const ratio = (counts.get(rank) ?? 0) / (DRAWS * share(rank));
     t.ok(ratio > 5 / 6 && ratio < 7 / 6, `rank ${rank}: ${ratio.toFixed(3)} of what it should`);
@@ -66,7 +65,7 @@ t.test('zipfian: growing rank by rank gives the same as starting with all ranks'
   );
 });
 
-t.test('scattered: popular keys are as popular as in YCSB, and lie anywhere', async (t) => {
+t.test('scattered: popular keys are as popular as in YCSB, and are spread over the key space', async (t) => {
   const items = 10_000;
   const counts = drawn(scatteredZipfian(seededRandom(5), items));
   const popular = [...counts].sort(([, a], [, b]) => b - a);
@@ -120,7 +119,7 @@ t.test("keys: 'uniform' uses all keys, and a seed repeats the choices", async (t
   t.notSame(sequence(4), sequence(5));
 });
 
-t.test('workloads: the shares are those of YCSB', async (t) => {
+t.test('workloads: the operation mixes match YCSB', async (t) => {
   const shares = {
     'ycsb-a': { get: 0.5, put: 0.5 },
     'ycsb-b': { get: 0.95, put: 0.05 },
@@ -144,7 +143,7 @@ t.test('workloads: the shares are those of YCSB', async (t) => {
   t.same(workloadOf('mixed', 0.9).mix, { get: 0.9, put: 1 - 0.9 });
 });
 
-t.test('values: have the given size, differ, and keep their time stamp', async (t) => {
+t.test('values: have the given size, differ, and keep their timestamp', async (t) => {
   const values = new Values(seededRandom(1), 20);
   const [one, other] = [values.next(), values.next()];
   t.equal(one.length, 20);

@@ -1,5 +1,6 @@
 /**
- * Tests the judge of drills without a cluster: each thing that it checks is wrong once, and must be found.
+ * Tests the drills' invariant checker without a cluster: each invariant is violated once, and the violation must be
+ * detected.
  */
 import type { HistoryRevision, WatchEvent } from '@kvd/client';
 import t from 'tap';
@@ -31,7 +32,7 @@ t.test('a correct history has no findings', (t) => {
   t.end();
 });
 
-t.test('a bank that loses money is found in the history and in scans', (t) => {
+t.test('money lost from the bank is detected in the history and in scans', (t) => {
   const ledger = new Ledger();
   ledger.noteTxn(TRANSFER, done(2));
   ledger.noteAudit(0, balances({ [FIRST]: '96' }), 0);
@@ -48,7 +49,7 @@ t.test('a bank that loses money is found in the history and in scans', (t) => {
   t.end();
 });
 
-t.test('a lost transfer or addition is found, and one that nobody asked for', (t) => {
+t.test('a lost transfer or addition is detected, and so is one that no client requested', (t) => {
   const ledger = new Ledger();
   ledger.noteTxn(TRANSFER, done(9));
   ledger.noteTxn({ op: 'add' }, { ...done(10), sum: '1' });
@@ -64,7 +65,7 @@ t.test('a lost transfer or addition is found, and one that nobody asked for', (t
   t.end();
 });
 
-t.test('a transaction that began after an acknowledgement must have a later revision', (t) => {
+t.test('a transaction that began after an acknowledgment must have a later revision', (t) => {
   const ledger = new Ledger();
   ledger.noteTxn(TRANSFER, done(2), 0);
   t.equal(ledger.highest, 2);
@@ -77,7 +78,7 @@ t.test('a transaction that began after an acknowledgement must have a later revi
   t.end();
 });
 
-t.test('a history that differs from what a client was told is found', (t) => {
+t.test('a history that contradicts the responses to a client is detected', (t) => {
   const judge = new DataInvariantChecker(new Ledger());
   judge.take(OPENING);
   judge.take(revision(2, put('drill/1', 'a')));
@@ -101,7 +102,7 @@ t.test('a history that differs from what a client was told is found', (t) => {
   t.end();
 });
 
-t.test('unknown outcomes explain changes that no client was told of, until they are settled', async (t) => {
+t.test('unknown outcomes account for unacknowledged changes until they are resolved', async (t) => {
   const ledger = new Ledger();
   const unknown = { outcome: 'unknown', error: 'no answer' } as const;
   ledger.noteTxn(TRANSFER, { ...unknown, name: '7.1' });
@@ -121,7 +122,7 @@ t.test('unknown outcomes explain changes that no client was told of, until they 
   t.match(judged(ledger, more), [/^counter: 1 additions were done that no client was told of/]);
 });
 
-t.test('an operation with two revisions is found, and a revision without an operation', (t) => {
+t.test('an operation with two revisions is detected, and so is a revision without an operation', (t) => {
   const judge = new DataInvariantChecker(new Ledger());
   judge.take({ ...OPENING, operationId: '5.1' });
   judge.take({ ...revision(2, put('drill/1', 'a')), operationId: '5.2' });
@@ -141,7 +142,7 @@ t.test('an operation with two revisions is found, and a revision without an oper
   t.end();
 });
 
-t.test('a watcher that misses an event, sees one twice or sees a wrong one is found', (t) => {
+t.test('a watcher that misses an event, sees one twice or sees a wrong one is detected', (t) => {
   const events = [1, 2, 2, 3].map((modRevision, index) => event(modRevision, `k${index}`));
   const [first = event(1, ''), second = first, third = first, last = first] = events;
   const cases: readonly [string, readonly SeenEvent[], RegExp | null][] = [
@@ -170,7 +171,7 @@ t.test('a watcher that misses an event, sees one twice or sees a wrong one is fo
   t.end();
 });
 
-t.test('a write by anybody but the holder of the lock is found', async (t) => {
+t.test('a write by any client other than the lock holder is detected', async (t) => {
   const queue = [revision(1, put('lock/a', '', 1)), revision(2, put('lock/b', '', 2))];
   const right = [...queue, revision(3, put('guarded', '1 x')), revision(4, remove('lock/a'))];
   const next = revision(5, put('guarded', '2 x'));
@@ -188,7 +189,7 @@ t.test('a write by anybody but the holder of the lock is found', async (t) => {
   });
 });
 
-t.test('a seed repeats the transactions', (t) => {
+t.test('the same seed produces the same transactions', (t) => {
   const make = () => {
     const random = seededRandom(3);
     return Array.from({ length: 500 }, () => nextDataCall(random, [4, 5]));

@@ -1,4 +1,4 @@
-/** Tests the parts of drills that need no cluster: link proxies, clients, measures and reports. */
+/** Tests the parts of drills that need no cluster: link proxies, clients, measurements and reports. */
 import { once } from 'node:events';
 import { connect, createServer, type AddressInfo, type Server, type Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -18,7 +18,7 @@ import { serve } from '../../kvctl/test/serve.js';
 const PEER = 'GET /peer HTTP/1.1\r\n';
 const CLIENT = 'GET /client HTTP/1.1\r\n';
 
-t.test('a held link lets nothing through and loses nothing', async (t) => {
+t.test('a held link delivers nothing and loses nothing', async (t) => {
   const { proxy, target, near, far } = await connectPeers(t);
   proxy.set({ type: 'held' });
   near.write('one ');
@@ -31,7 +31,7 @@ t.test('a held link lets nothing through and loses nothing', async (t) => {
   t.equal(far.text, `${PEER}one two three`);
 });
 
-t.test('the end of a connection on a held link arrives once it is healed', async (t) => {
+t.test('a connection close on a held link is delivered once the link is healed', async (t) => {
   const { proxy, target, near, far } = await connectPeers(t);
   proxy.set({ type: 'held' });
   near.write('last words');
@@ -58,7 +58,7 @@ t.test('a slow link delays everything and keeps the order', async (t) => {
   t.equal(far.text, sent, 'and in order');
 });
 
-t.test('a reset ends connections between replicas, and spares those of clients', async (t) => {
+t.test('a reset closes connections between replicas, but not client connections', async (t) => {
   const { proxy, target } = await startLink(t);
   const peer = await dial(t, proxy);
   peer.write(PEER);
@@ -73,7 +73,7 @@ t.test('a reset ends connections between replicas, and spares those of clients',
   await far.until(`${CLIENT}still here`);
 });
 
-t.test('dialling a proxy whose target does not listen fails', async (t) => {
+t.test('dialing a proxy whose target is not listening fails', async (t) => {
   const { proxy, target } = await startLink(t);
   target.server.close();
   const near = connect({ host: '127.0.0.1', port: portOf(proxy.address) });
@@ -100,7 +100,7 @@ t.test('a replica dials the proxies of its own links', async (t) => {
   t.throws(() => network.reset(1, 4), /no link from 1 to 4/);
 });
 
-t.test('an HTTP client says "not done" only when that is certain', async (t) => {
+t.test('an HTTP client reports "not done" only when that is certain', async (t) => {
   const keys: unknown[] = [];
   const answers = [504, 503, 200];
   const server = await serve(t, (request, response) => {
@@ -120,14 +120,14 @@ t.test('an HTTP client says "not done" only when that is certain', async (t) => 
   t.not(keys[3], keys[0], 'another operation, another key');
 });
 
-t.test('a request without an answer has an unknown outcome', async (t) => {
+t.test('a request without a response has an unknown outcome', async (t) => {
   const server = await serve(t, (request) => request.socket.destroy());
   const client = new PinnedHttpClient(() => server, 'c1');
   t.match(await client.perform({ op: 'delete', key: 'a' }), { outcome: 'unknown' });
   t.match(await client.perform({ op: 'get', key: 'a' }), { outcome: 'fail' }, 'a read is never unknown');
 });
 
-t.test('a client that could not connect knows that nothing was done', async (t) => {
+t.test('a client that could not connect reports a definite failure', async (t) => {
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const { port } = server.address() as AddressInfo;
@@ -161,7 +161,7 @@ t.test('reads over HTTP return everything that the checker can use', async (t) =
   });
 });
 
-t.test('a seed repeats the operations, and no value is written twice', (t) => {
+t.test('the same seed produces the same operations, and no value is written twice', (t) => {
   const make = (client: string) => new Workload(client, 8, seededRandom(7));
   const [one, same, other] = [make('c1'), make('c1'), make('c2')].map((workload) =>
     Array.from({ length: 5_000 }, () => workload.next()),
@@ -183,7 +183,7 @@ t.test('a seed repeats the operations, and no value is written twice', (t) => {
   t.end();
 });
 
-t.test('the longest time without a success has a start and an end', (t) => {
+t.test('the longest gap between successes includes the gaps at the start and the end of the run', (t) => {
   const load = new Load({ clients: 2, seed: 1 }, [], () => 0);
   t.same(load.longestGap(0, 1_000), { ms: 1_000, atMs: 0 }, 'nothing ever succeeded');
   load.successes.push(100, 150, 700, 900);
@@ -195,7 +195,7 @@ t.test('the longest time without a success has a start and an end', (t) => {
 
 const HOSTILE = '<script>alert("x")</script>';
 
-t.test('the HTML report shows the counterexample and escapes outside text', (t) => {
+t.test('the HTML report shows the counterexample and escapes untrusted text', (t) => {
   const page = reportPage([finished(), { ...setting, verdict: 'skipped', reason: HOSTILE }], HOSTILE);
   t.match(page, /3 operations in no order/);
   t.ok(page.includes('&#60;script&#62;alert(&#34;x&#34;)&#60;/script&#62;'), 'as text');
@@ -204,7 +204,7 @@ t.test('the HTML report shows the counterexample and escapes outside text', (t) 
   t.end();
 });
 
-t.test('the verdict for people says why', (t) => {
+t.test('the human-readable verdict gives the reasons', (t) => {
   const text = resultText(finished(), false);
   t.match(text, /^storm: FAILED {2}3 replicas, 2 clients, seed 4, 3\.0 s of load$/m);
   t.match(text, /linearizable +NO: 1 of 1 keys cannot be ordered/);
@@ -227,7 +227,7 @@ t.test('the verdict for people says why', (t) => {
   t.end();
 });
 
-t.test('the result for programs is one object with everything in it', (t) => {
+t.test('the machine-readable result is one object with all the details', (t) => {
   const line = JSON.parse(JSON.stringify(resultLine(finished()))) as Record<string, unknown>;
   t.match(line, {
     drill: 'storm',
@@ -349,7 +349,7 @@ async function connectPeers(t: Test) {
   return { proxy, target, near, far };
 }
 
-/** Waits until a new client has got through the proxy. */
+/** Waits until a new client's data has passed through the proxy. */
 async function passClient(
   t: Test,
   proxy: LinkProxy,

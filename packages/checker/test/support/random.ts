@@ -1,6 +1,6 @@
 /**
- * Makes seeded histories of a store that really is linearizable, spoils them, and judges them by trying every
- * order.
+ * Generates seeded histories of a store that is linearizable by construction, corrupts them, and checks them by brute
+ * force over all orderings.
  */
 import type { History, Operation, Value } from '@kvd/checker';
 
@@ -50,7 +50,9 @@ export interface Shape {
 
 type Mutable = { -readonly [K in keyof Operation]: Operation[K] } & { op: Kind } & Record<string, unknown>;
 
-/** Makes the history of a store that does each operation at one moment between its start and its end. */
+/**
+ * Generates the history of a store that applies each operation atomically at one point between its start and its end.
+ */
 export function linearizableHistory(random: Random, shape: Shape): History {
   const planned: { at: number; operation: Mutable }[] = [];
   const clocks = Array.from({ length: shape.clients }, () => 0);
@@ -138,7 +140,7 @@ function apply(store: Map<string, string>, operation: Mutable): object {
   }
 }
 
-/** Changes a few answers, outcomes or times of a history. The result may or may not be linearizable. */
+/** Changes a few responses, outcomes or timestamps of a history. The result may or may not be linearizable. */
 export function spoil(random: Random, history: History, changes: number): History {
   const operations = history.operations.map((operation) => ({ ...operation })) as unknown as Mutable[];
   for (let i = 0; i < changes; i++) {
@@ -162,8 +164,8 @@ export function spoil(random: Random, history: History, changes: number): Histor
 }
 
 /**
- * Tries every order of the operations of one key, and every choice of the unknown ones. For a dozen
- * operations at most.
+ * Tries every ordering of the operations on one key, and every subset of those with an unknown outcome. Suitable for a
+ * dozen operations at most.
  */
 export function bruteForce(history: History): boolean {
   const operations = history.operations.filter(({ outcome }) => outcome !== 'fail');

@@ -1,17 +1,17 @@
 /**
- * Histories of a store with transactions: makes them, spoils them at random, and judges them by trying every
- * order on a store of its own. Shares only the types with the checker.
+ * Generates histories of a store with transactions, corrupts them at random, and checks them by brute force over all
+ * orderings on an independent model store. Shares only types with the checker.
  */
 import type { Action, ActionResult, Compare, History, Operation, TxnOperation } from '@kvd/checker';
 import type { Random, Shape } from './random.js';
 
-/** `values` are integers, so that every value can be added to. */
+/** `values` are integers, so that `add` works on every value. */
 export interface TxnShape extends Omit<Shape, 'kinds'> {
-  /** Share of transactions among all operations. */
+  /** Fraction of all operations that are transactions. */
   readonly txnShare: number;
-  /** Share of the optional results, such as those of adds and deletes, that are told. */
+  /** Fraction of the optional results, such as those of adds and deletes, that are recorded. */
   readonly toldShare: number;
-  /** True when compares look at versions, of which the checker knows nothing. */
+  /** True if compares may test versions, which the checker does not model. */
   readonly versions: boolean;
 }
 
@@ -25,7 +25,9 @@ interface Planned {
   readonly common: { client: string; start: number; end: number; outcome: 'ok' | 'unknown' };
 }
 
-/** Makes the history of a store that does each operation at one moment between its start and its end. */
+/**
+ * Generates the history of a store that applies each operation atomically at one point between its start and its end.
+ */
 export function transactionalHistory(random: Random, shape: TxnShape): History {
   const planned: Planned[] = [];
   const clocks = Array.from({ length: shape.clients }, () => 0);
@@ -51,7 +53,7 @@ export function transactionalHistory(random: Random, shape: TxnShape): History {
   return { operations };
 }
 
-/** Connects all keys to one group, so that scans and deletions of a prefix are one moment. */
+/** Joins all keys into one group, so that scans and prefix deletions are checked as atomic. */
 function connect({ keys }: TxnShape): Asked {
   const success = Array.from({ length: keys }, (_, i): Action => ({ op: 'get', key: `k${i}` }));
   return { op: 'txn', compares: [], success, failure: [] };
@@ -84,7 +86,7 @@ function compare(random: Random, shape: TxnShape): Compare {
   return { key, target: 'version', comparison, number: random.below(3) };
 }
 
-/** Leaves out some of the results that an answer need not have. */
+/** Omits some of the optional results of a response. */
 function forgetting(random: Random, toldShare: number, answer: object): object {
   const copy = { ...answer } as { value?: unknown; deleted?: unknown; results?: ActionResult[] };
   if (!random.chance(toldShare)) delete copy.deleted;
@@ -92,7 +94,7 @@ function forgetting(random: Random, toldShare: number, answer: object): object {
   return { ...copy, results: copy.results.map((result) => (random.chance(toldShare) ? result : {})) };
 }
 
-/** Runs a request on the store and returns the answer. */
+/** Executes a request on the store and returns the response. */
 function run(store: Store, asked: Asked): object {
   if (asked.op !== 'txn') return runAction(store, asked);
   const succeeded = asked.compares.every((each) => isTrue(store, each));
@@ -149,7 +151,7 @@ function runAction(store: Store, action: Action): ActionResult {
 
 type Mutable = { -readonly [K in keyof Operation]: Operation[K] } & Record<string, unknown>;
 
-/** Changes a few answers, outcomes or times of a history. The result may or may not be linearizable. */
+/** Changes a few responses, outcomes or timestamps of a history. The result may or may not be linearizable. */
 export function spoilTransactions(random: Random, history: History, changes: number): History {
   const operations = structuredClone(history.operations) as unknown as Mutable[];
   for (let i = 0; i < changes; i++) {
@@ -174,7 +176,7 @@ export function spoilTransactions(random: Random, history: History, changes: num
   return { ...history, operations: operations as unknown as Operation[] };
 }
 
-/** A transaction that names no key belongs to no part, whatever it was told. */
+/** A transaction that references no key belongs to no partition, regardless of its response. */
 function namesKeys(txn: Mutable): boolean {
   return ['compares', 'success', 'failure'].some((part) => (txn[part] as unknown[]).length > 0);
 }
@@ -190,8 +192,8 @@ function spoilAnswer(random: Random, answer: Mutable): void {
 }
 
 /**
- * Tries every order, and every choice of the unknown operations. For a dozen operations at most. All keys
- * begin absent.
+ * Tries every ordering, and every subset of the operations with an unknown outcome. Suitable for a dozen operations at
+ * most. All keys are initially absent.
  */
 export function bruteForceTransactions(history: History): boolean {
   const operations = history.operations.filter(({ outcome }) => outcome !== 'fail');
@@ -207,7 +209,7 @@ export function bruteForceTransactions(history: History): boolean {
       if ((left & (1 << i)) === 0 || operation.start > firstEnd) return false;
       const after: Store = new Map(store);
       const answer = run(after, operation as unknown as Asked);
-      // Checks answers also of operations that had not ended in the piece but were answered later.
+      // Also checks the responses of operations that are still open in the counterexample but completed later.
       if (!agrees(operation, answer)) return false;
       return canGoOn(left & ~(1 << i), after);
     });

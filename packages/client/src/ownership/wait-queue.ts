@@ -16,7 +16,7 @@
  * 1, and wait for the key directly before their own. A shared contender therefore has such a key, plus a second key
  * that marks it as shared.
  *
- * The tests that catch a violation: queue.test.ts for the rule, including old clients, and ownership.test.ts with
+ * The tests that catch a violation: wait-queue.test.ts for the rule, including old clients, and ownership.test.ts with
  * processes that are killed and paused.
  */
 import type { Entry } from '../entry.js';

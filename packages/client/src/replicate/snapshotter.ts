@@ -11,7 +11,7 @@
  * Snapshots. Rule: the head points to a complete snapshot, and every entry after it is in the log.
  * Why it holds: the head is written after the snapshot's parts, and only replaces an older head that already existed.
  *   Entries and older snapshots are deleted after that.
- * The test that catches a violation: caretaker.test.ts.
+ * The test that catches a violation: snapshotter.test.ts.
  */
 import { journalDigits, type TxnParts } from '@kvd/protocol';
 import type { Entry } from '../entry.js';

@@ -1,6 +1,6 @@
 /**
- * Replicas without a log, on real sockets. They share one map and one table of sessions, and each can be told
- * to misbehave. Tests use them to see which requests a client sends, where and how often.
+ * Fake replicas on real sockets, without a log. They share one map and one session table, and faults can be injected
+ * into each. Tests use them to observe which requests a client sends, where and how often.
  */
 import http from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -35,8 +35,7 @@ export interface FakeWatch {
 }
 
 /**
- * Called for each request. `reply` may be called now, later or never. Return false to let the replica answer
- * as usual.
+ * Called for each request. `reply` may be called now, later or never. Return false to let the replica respond normally.
  */
 export type Misbehaviour = (
   request: Request,
@@ -176,7 +175,7 @@ export class FakeCluster {
     }
   }
 
-  /** Does as much of a transaction as the tests here need. All its changes do not share one revision. */
+  /** Implements as much of a transaction as these tests need. Its changes do not share one revision. */
   private operate(operation: TxnOperation): TxnOperationResult {
     if (operation.type === 'put') {
       this.put(operation.key, operation.value);
@@ -352,7 +351,7 @@ export function refusal(code: ErrorCode, outcome = ERRORS[code].outcome): Respon
   return { type: 'error', code, message: 'as told', outcome };
 }
 
-/** Is this a mutation with a number, not the opening or closing of a session? */
+/** Whether this is a mutation with a sequence number, as opposed to opening or closing a session. */
 export function isUserMutation(request: Request): boolean {
   if (request.type !== 'mutate') return false;
   const command = decodeCommand(request.command);

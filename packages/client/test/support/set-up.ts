@@ -1,4 +1,4 @@
-/** A client with fake replicas, and the errors of promises. */
+/** Test helpers: connect a client to fake replicas, and capture the errors of rejected promises. */
 import { connect, type KvdClient, KvdError } from '@kvd/client';
 import type { Test } from 'tap';
 import { FakeCluster } from './fake-cluster.js';

@@ -1,9 +1,9 @@
 /**
- * A cluster of PaxosNodes on a network and disks that the test moves by hand: it says which message arrives,
- * is lost or comes twice, which write ends, and who crashes. The same calls with the same seed give the same
- * run. An oracle watches everything.
+ * A deterministic cluster of PaxosNodes whose network and disks the test drives manually: the test decides which
+ * message is delivered, lost or duplicated, which write completes, and which replica crashes. The same calls with the
+ * same seed produce the same run. An oracle checks the invariants at every step.
  *
- * It does for a node what packages/replica does, without the key-value part.
+ * It hosts a node as packages/replica does, without the key-value part.
  */
 import type { FoundingMember, NodeOptions } from '../../src/context.js';
 import { ConfigurationHistory, trimConfigurations } from '../../src/configuration.js';
@@ -27,7 +27,7 @@ import { Disk } from './disk.js';
 import { CLUSTER_ID, identity, incarnation, recovered, seededRandom } from './literals.js';
 import { Oracle } from './oracle.js';
 
-/** A snapshot travels beside the core's messages. */
+/** The payload of a packet: a message of the core, or a snapshot request or snapshot, which travel outside the core. */
 type Cargo =
   | Message
   | { readonly type: 'snapshot-wanted' }
@@ -36,7 +36,7 @@ type Cargo =
 export interface Packet {
   readonly from: Identity;
   readonly to: ReplicaId;
-  /** A connection ends with the directory of its receiver. */
+  /** The receiver's incarnation: a connection does not outlive the data directory of its receiver. */
   readonly toIncarnation: string;
   readonly marker: number;
   readonly cargo: Cargo;
@@ -55,13 +55,10 @@ export interface ClusterOptions {
 export class Replica {
   node: PaxosNode | null = null;
   disk: Disk;
-  /** The write under way, and the messages that wait for it. */
+  /** The write in flight, and the messages that wait for it. */
   writing: { persist: Persist; after: readonly Envelope[] } | null = null;
   readonly down = new Set<Role>();
-  /**
-   * Every slot through this one is in the state. The state is durable at once, so it is often ahead of the
-   * log.
-   */
+  /** The last slot applied to the state. The state is durable immediately, so it is often ahead of the log. */
   applied: Slot = 0;
   /** The configurations in the state. */
   configurations: ConfigurationHistory;
@@ -102,9 +99,9 @@ export class Cluster {
   readonly oracle = new Oracle();
   readonly replicas: readonly Replica[];
   readonly random: () => number;
-  /** Messages under way, the oldest first. */
+  /** The messages in flight, oldest first. */
   packets: Packet[] = [];
-  /** Links that lose every message, as '1>2'. */
+  /** The links that drop every message, written as '1>2'. */
   readonly blocked = new Set<string>();
   readonly confirmedReads: { replica: ReplicaId; token: number; slot: Slot }[] = [];
   readonly refusedReads: { replica: ReplicaId; token: number }[] = [];
@@ -142,7 +139,7 @@ export class Cluster {
     return this.replicas.map((replica) => replica.id);
   }
 
-  /** The replicas that believe they lead. */
+  /** The replicas that consider themselves leader. */
   get leaders(): ReplicaId[] {
     return this.replicas.filter((replica) => replica.node?.isLeading).map((replica) => replica.id);
   }
@@ -177,7 +174,7 @@ export class Cluster {
     return token;
   }
 
-  /** Cuts the log, at most as far as the state goes. */
+  /** Truncates the log, at most up to the last applied slot. */
   cut(id: ReplicaId, through: Slot): void {
     const { applied } = this.at(id);
     this.step(id, { type: 'cut', through: Math.min(through, applied) });
@@ -185,7 +182,7 @@ export class Cluster {
 
   // Disks
 
-  /** The write under way ends. */
+  /** Completes the write in flight. */
   sync(id: ReplicaId): boolean {
     const replica = this.at(id);
     const { writing } = replica;
@@ -201,7 +198,7 @@ export class Cluster {
 
   // Crashes
 
-  /** The process is gone, with everything that was not synced. */
+  /** Kills the process, losing everything that was not synced. */
   crash(id: ReplicaId): void {
     const replica = this.at(id);
     replica.node = null;
@@ -215,8 +212,8 @@ export class Cluster {
     const log = replica.disk.recovered();
     replica.node = new PaxosNode(this.nodeOptions(replica), log);
     this.drain(replica);
-    // A state ahead of its log is a snapshot that was not quite installed. The log can go on without knowing
-    // it.
+    // A state that is ahead of its log looks like a partially installed snapshot. The log can also continue without
+    // being notified of it.
     if (replica.applied > log.chosenThrough && this.random() < 0.5) this.stateIsAhead(replica);
   }
 
@@ -224,7 +221,7 @@ export class Cluster {
     this.step(id, { type: 'snapshot-installed', slot, configurations: configurations.all });
   }
 
-  /** The process and its data directory are gone. */
+  /** Kills the process and deletes its data directory. */
   wipe(id: ReplicaId): void {
     const replica = this.at(id);
     this.crash(id);
@@ -246,7 +243,7 @@ export class Cluster {
     this.drain(replica);
   }
 
-  /** The log is read again only after the write under way. */
+  /** Restores the role. The log is reread only after the write in flight has completed. */
   restoreRole(id: ReplicaId, role: Role): void {
     const replica = this.at(id);
     if (!replica.node || !replica.down.delete(role)) return;
@@ -272,7 +269,7 @@ export class Cluster {
     this.blocked.clear();
   }
 
-  /** Delivers the first packet that fits, if there is one. */
+  /** Delivers the first matching packet, if any. */
   deliver(fits: (packet: Packet) => boolean): Packet | null {
     const index = this.packets.findIndex(fits);
     const [packet] = index < 0 ? [] : this.packets.splice(index, 1);
@@ -280,7 +277,7 @@ export class Cluster {
     return packet ?? null;
   }
 
-  /** Delivers every packet that fits, and those that follow from it. No write ends. */
+  /** Delivers every matching packet, including those sent as a result. Completes no writes. */
   deliverAll(fits: (packet: Packet) => boolean = () => true): void {
     while (this.deliver(fits));
   }
@@ -311,15 +308,15 @@ export class Cluster {
     }
   }
 
-  // Time passes for all
+  // Advancing time for all replicas
 
-  /** One tick without faults: all replicas tick, all writes end, and all messages arrive in order. */
+  /** One tick without faults: all replicas tick, all writes complete, and all messages arrive in order. */
   round(): void {
     for (const { id, node } of this.replicas) if (node) this.tick(id);
     this.quiesce();
   }
 
-  /** Goes on until nothing is under way. */
+  /** Runs until no message or write is in flight. */
   quiesce(): void {
     for (;;) {
       let busy = this.packets.length > 0;
@@ -331,7 +328,7 @@ export class Cluster {
     }
   }
 
-  /** Runs rounds until `holds` is true; false: it was not within `limit` ticks. */
+  /** Runs rounds until `holds` is true. Returns false if that does not happen within `limit` ticks. */
   runUntil(holds: () => boolean, limit = 600): boolean {
     for (let i = 0; i < limit; i++) {
       if (holds()) return true;
@@ -340,7 +337,7 @@ export class Cluster {
     return holds();
   }
 
-  /** Runs until a leader is established and all replicas know the same slots. Returns the leader. */
+  /** Runs until a leader is established and all replicas have learned the same slots. Returns the leader. */
   elect(limit = 600): ReplicaId {
     const settled = (): ReplicaId[] =>
       this.replicas.filter((r) => r.node?.isEstablished && r.node.canPropose).map((r) => r.id);
@@ -352,7 +349,7 @@ export class Cluster {
     return settled()[0] as ReplicaId;
   }
 
-  // Carrying out what a node wants
+  // Performing a node's output
 
   private drain(replica: Replica): void {
     const { node } = replica;
@@ -394,7 +391,9 @@ export class Cluster {
     else this.packets.push(packet);
   }
 
-  /** Only slots that chosenThrough on disk covers are certain to be in the log as chosen. */
+  /**
+   * Serves a fetch. Only the slots covered by chosenThrough on disk are guaranteed to hold the chosen value in the log.
+   */
   private serve(replica: Replica, { to, fromSlot, throughSlot }: FetchRequest): void {
     const { disk, node } = replica;
     const chosenThrough = node?.chosenThrough ?? 0;

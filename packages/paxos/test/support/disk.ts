@@ -1,7 +1,7 @@
 /**
- * The disk of one replica in a test. What is synced survives a crash, and nothing else does. A write ends
- * when the test says so. The disk checks what the core promises of every write: a promise never goes back,
- * and chosenThrough never covers a slot that the log lacks.
+ * The simulated disk of one replica. Only synced data survives a crash, and the test decides when a write completes.
+ * The disk checks the core's guarantees on every write: the promised ballot never decreases, and chosenThrough never
+ * covers a slot that is missing from the log.
  */
 import assert from 'node:assert/strict';
 import { compareBallots, ZERO_BALLOT } from '../../src/ballot.js';
@@ -75,7 +75,7 @@ export class Disk {
     };
   }
 
-  /** What a replica finds when it opens the log. */
+  /** Returns what a replica recovers when it opens the log. */
   recovered(): RecoveredLog {
     const accepted = [...this.log.values()]
       .filter((entry) => entry.slot > this.durable.chosenThrough)

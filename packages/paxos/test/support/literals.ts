@@ -1,6 +1,6 @@
 /**
- * Short words for the data of the core, so that tests read well: `ballot(3, 1)` is the ballot 3.1, `at(5,
- * ballot(3, 1), 'x')` an entry of slot 5. Nothing is checked here.
+ * Shorthand constructors for the core's data types, to keep tests readable: `ballot(3, 1)` is the ballot 3.1, and
+ * `at(5, ballot(3, 1), 'x')` is an entry in slot 5. Nothing is validated here.
  */
 import type {
   Ballot,
@@ -38,7 +38,7 @@ export function batch(text: string): Value {
   return { type: 'batch', bytes: Uint8Array.from(text, (c) => c.charCodeAt(0)) };
 }
 
-/** A short text for a value. It is equal exactly if the values are. */
+/** A short string for a value. Two strings are equal if and only if the values are. */
 export function textOf(value: Value): string {
   switch (value.type) {
     case 'noop':
@@ -98,7 +98,7 @@ export function recovered(replica: ReplicaId, parts: Partial<RecoveredLog> = {})
   };
 }
 
-/** The disk of a member of a cluster that was founded by `ids` and knows slots 1 to `chosenThrough`. */
+/** The disk of a member of a cluster founded by `ids`. The member has learned slots 1 to `chosenThrough`. */
 export function member(
   replica: ReplicaId,
   ids: readonly ReplicaId[],

@@ -1,8 +1,8 @@
 /**
- * The replicas of the small-scope model. Each is held as data, a *record*: what its disk holds, what the disk
- * will hold when all writes are done, what is in memory, and what was sent. For a step, the real Acceptor,
- * Learner and Outbox are built from the record, as after a restart, and read out again. Equal records have
- * the same number, and the effect of a message on a record is computed once.
+ * The replicas of the small-scope model. Each is represented as plain data, a *record*: the contents of its disk, the
+ * contents once all pending writes complete, its in-memory state, and the messages it has sent. For each step, the real
+ * Acceptor, Learner and Outbox are built from the record, as after a restart, and their state is read back afterward.
+ * Records are interned, so equal records have the same number, and the effect of a message on a record is memoized.
  */
 import type { Acceptor } from '../../src/acceptor.js';
 import { ConfigurationHistory } from '../../src/configuration.js';
@@ -21,7 +21,7 @@ import type {
 } from '../../src/types.js';
 import { recovered } from './literals.js';
 
-/** Messages to all acceptors. The index in the table is the number of a message. */
+/** A message to all acceptors. It is identified by its index in the table. */
 export type Broadcast =
   | { readonly type: 'prepare'; readonly ballot: Ballot }
   | { readonly type: 'accept'; readonly ballot: Ballot; readonly slot: Slot; readonly value: string }
@@ -47,7 +47,7 @@ export interface SlotValue {
   readonly value: string;
 }
 
-/** What a message does to a record. */
+/** The effect of a message on a record. */
 export interface RecordStep {
   readonly to: number;
   readonly action: string;
@@ -57,7 +57,7 @@ export interface RecordStep {
 export interface ReplicaParts {
   readonly acceptor: typeof Acceptor;
   readonly learner: typeof Learner;
-  /** May such a message leave before the write that makes it true? */
+  /** Whether a message of this type may be sent before the write that it depends on is synced. */
   readonly leavesBeforeSync: (type: 'promise' | 'accepted') => boolean;
 }
 
@@ -66,7 +66,7 @@ export interface ReplicaScope {
   readonly values: ReadonlyMap<string, Value>;
   readonly founding: readonly ConfigurationAt[];
   readonly broadcasts: readonly Broadcast[];
-  /** Does an acceptor answer a prepare again, with what it holds by then? */
+  /** Whether an acceptor responds to a repeated prepare again, with its state at that time. */
   readonly answersAgain: boolean;
 }
 
@@ -79,7 +79,7 @@ interface Log {
 interface Record {
   readonly life: number;
   readonly disk: Log;
-  /** What the disk will hold when all writes are done; the same object as `disk` if none waits. */
+  /** The contents of the disk once all pending writes complete; the same object as `disk` if none is pending. */
   readonly synced: Log;
   /** `mark` is the chosenThrough in memory. */
   readonly memory: Log;
@@ -143,7 +143,7 @@ export class Replicas {
   }
 
   /**
-   * The replica fetches the next slot from `other`, which gives only what chosenThrough on its disk covers.
+   * The replica fetches the next slot from `other`, which serves only the slots covered by chosenThrough on its disk.
    */
   fetch(number: number, other: number): readonly RecordStep[] {
     const slot = this.record(number).memory.mark + 1;
@@ -184,7 +184,7 @@ export class Replicas {
     });
   }
 
-  /** The promises made for a ballot. Equal ones are the same array. */
+  /** The promises made for a ballot. Equal lists are the same array. */
   promisesOf(number: number, ballot: Ballot): readonly Promised[] {
     return (this.promises[ballot.counter] ??= new Lists()).of(number, () =>
       this.saidBy(number).flatMap((said) =>
@@ -217,7 +217,7 @@ export class Replicas {
     return this.records[number] as Record;
   }
 
-  /** Null: nothing changes, or an assertion of the product stops the step. */
+  /** Returns null if nothing changes, or if an assertion in the production code stops the step. */
   private stepOf(number: number, action: string, act: (replica: Replica) => void): RecordStep | null {
     const replica = this.build(this.record(number));
     try {
@@ -239,7 +239,7 @@ export class Replicas {
       accepted: memory.entries,
     });
     const out = new Outbox();
-    // chosenThrough waits for the next write, if it is not on disk yet.
+    // If chosenThrough is not on disk yet, it is persisted with the next write.
     if (memory.mark > synced.mark) out.persistChosenThrough(memory.mark);
     const history = new ConfigurationHistory(this.scope.founding);
     const acceptor = new this.parts.acceptor(log, history, out);
@@ -341,7 +341,7 @@ export class Replicas {
   }
 }
 
-/** For each record a list; equal lists are the same array. */
+/** One interned list per record: equal lists are the same array. */
 class Lists<T extends Promised | Accepted> {
   private readonly byRecord: (readonly T[])[] = [];
   private readonly byContents = new Map<string, readonly T[]>();

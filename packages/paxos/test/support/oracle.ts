@@ -1,6 +1,6 @@
 /**
- * Watches everything in a test cluster, and knows from the votes on all disks which values are chosen. It
- * fails the test at the first step that breaks a rule. It counts votes by itself, apart from the code under
+ * The invariant checker of a test cluster. It observes every step and derives the chosen values from the votes on all
+ * disks. It fails the test at the first step that violates a rule. It counts votes independently of the code under
  * test.
  */
 import assert from 'node:assert/strict';
@@ -24,7 +24,7 @@ import { textOf } from './literals.js';
 interface Ballots {
   readonly text: string;
   readonly value: Value;
-  /** The replicas that have it on disk, as replica/incarnation. */
+  /** The replicas that have this value on disk, as replica/incarnation. */
   readonly voters: Set<string>;
 }
 
@@ -32,7 +32,7 @@ export class Oracle {
   /** For each slot, the value that a quorum accepted at one ballot. */
   readonly chosen = new Map<Slot, string>();
   readonly history = new ConfigurationHistory([]);
-  /** The highest slot that any replica was told to apply. */
+  /** The highest slot that any replica has learned. */
   learnedThrough: Slot = 0;
   private chosenThrough: Slot = 0;
   private readonly chosenValues = new Map<Slot, Value>();
@@ -40,14 +40,14 @@ export class Oracle {
   private readonly votes = new Map<Slot, Map<string, Ballots>>();
   private readonly reads = new Map<string, Slot>();
 
-  /** Takes a slot for chosen: the test begins with disks that have it. */
+  /** Marks a slot as chosen, for tests that start with disks that already contain it. */
   assume(slot: Slot, value: Value): void {
     this.chosen.set(slot, textOf(value));
     this.chosenValues.set(slot, value);
     this.advance();
   }
 
-  /** Called before a message leaves. It may say only what its sender's disk holds. (S1, S4) */
+  /** Called before a message is sent. The message may claim only what is on its sender's disk. (S1, S4) */
   onSend(from: Identity, disk: Disk, message: Message): void {
     switch (message.type) {
       case 'prepare':
@@ -89,7 +89,7 @@ export class Oracle {
     }
   }
 
-  /** Called when a replica learned a value. It must be the chosen one, and chosen already. */
+  /** Called when a replica learns a value. The value must already be chosen in that slot. */
   onLearned(replica: ReplicaId, entry: ChosenEntry): void {
     const text = this.chosen.get(entry.slot);
     assert.ok(

@@ -1,6 +1,6 @@
 /**
- * A breadth-first search of a Model. It visits every state within the bounds once, so the first violation
- * that it finds is one of the shortest. It returns the number of states, and how the violation came about.
+ * A breadth-first search of a Model. It visits every state within the bounds once, so the first violation that it finds
+ * has a shortest trace. It returns the number of states and the trace that leads to the violation.
  */
 import type { Slot } from '../../src/types.js';
 import type { Model, State, Step } from './small-scope.js';
@@ -8,9 +8,9 @@ import type { Model, State, Step } from './small-scope.js';
 export interface Verdict {
   readonly states: number;
   readonly transitions: number;
-  /** Null: no slot has two values. */
+  /** Null if no slot has two values. */
   readonly violation: string | null;
-  /** The steps that lead to it. */
+  /** The steps that lead to the violation. */
   readonly trace: readonly string[];
 }
 
@@ -47,11 +47,11 @@ export function search(model: Model, statesMax: number): Verdict {
 /** 2^17: three of them fit into the 53 bits of a number. */
 const RECORDS_MAX = 131_072;
 
-/** Canonical states, kept as numbers because there are hundreds of thousands. */
+/** A set of canonical states, encoded as numbers because there are hundreds of thousands of them. */
 class StateSet {
   private readonly byContext = new Map<number, Set<number>>();
 
-  /** True: the state is new. */
+  /** Returns true if the state is new. */
   add({ records: [a, b, c], sent, crashes, wipes }: State): boolean {
     const context = (sent * 8 + crashes) * 8 + wipes;
     let set = this.byContext.get(context);
@@ -61,7 +61,7 @@ class StateSet {
     return set.size > before;
   }
 }
-/** Two values chosen in a slot, or a value taken for chosen that is not. */
+/** Checks for a violation: two values chosen in a slot, or a learned value that is not chosen. */
 function judge(model: Model, step: Step): string | null {
   const chosen = model.chosen(step.state);
   const values = new Map<Slot, string>();
@@ -77,7 +77,7 @@ function judge(model: Model, step: Step): string | null {
   return null;
 }
 
-/** Repeats the steps, with the acceptors in their original order. */
+/** Replays the steps, with the acceptors in their original order. */
 function traceTo(
   model: Model,
   states: readonly State[],

@@ -1,12 +1,12 @@
 /**
- * A model that is small enough to be searched completely: three acceptors, two proposers and two slots (2 and
- * 3; slot 1 holds the founding configuration). Acceptor, Learner, Outbox, PromiseSet and the quorum code are
- * real. The proposers (which may send a message whenever some set of received answers allows it), the network
- * and the disks are simple stand-ins.
+ * A model small enough for exhaustive model checking: three acceptors, two proposers and two slots (2 and 3; slot 1
+ * holds the founding configuration). Acceptor, Learner, Outbox, PromiseSet and the quorum code are the real
+ * implementations. The proposers (which may send a message whenever some set of received responses allows it), the
+ * network and the disks are simple stand-ins.
  *
- * The network is the set of all messages ever sent. Each may arrive at any time, any number of times, or
- * never, so loss, duplication and reordering are not bounded. Ballots (one for each proposer), crashes and
- * lost disks are. Acceptors are alike, so states that differ only in their order count as one.
+ * The network is the set of all messages ever sent. Each may arrive at any time, any number of times, or never, so
+ * loss, duplication and reordering are unbounded. Ballots (one per proposer), crashes and disk losses are bounded.
+ * Acceptors are symmetric, so states that differ only in their order count as one.
  */
 import { compareBallots } from '../../src/ballot.js';
 import { isPhase1Quorum, isPhase2Quorum, type Votes } from '../../src/configuration.js';
@@ -29,19 +29,19 @@ import {
 const FIRST: Slot = 2;
 const BALLOTS: readonly Ballot[] = [ballot(1, 1), ballot(2, 2)];
 const CONFIGURATION = configuration([1, 2, 3]);
-/** For the proposer of each ballot, its first choice of a value and the next. */
+/** The first and second preferred value of each ballot's proposer. */
 const LIKED: readonly (readonly string[])[] = [
   ['x', 'z'],
   ['y', 'z'],
 ];
-/** More than half a page of a promise. */
+/** More than half the size of a promise page. */
 const LARGE_BYTES = 600_000;
 
-/** The parts of the product that a test may replace by broken ones. */
+/** The production components that a test may replace with broken ones. */
 export interface Parts extends ReplicaParts {
   readonly promiseSet: typeof PromiseSet;
   readonly isPhase1Quorum: (configuration: Configuration, votes: Votes) => boolean;
-  /** `votes` are given as they came, including repeated ones. */
+  /** `votes` are passed as received, including duplicates. */
   readonly isPhase2Quorum: (configuration: Configuration, votes: readonly Identity[]) => boolean;
   /** How many values a proposer sends in one slot at one ballot. */
   readonly valuesPerSlot: number;
@@ -57,7 +57,7 @@ export const REAL: Parts = {
   valuesPerSlot: 1,
 };
 
-/** For each replica the incarnation that voted. Of several lives, the first counts as heard last. */
+/** Maps each replica to the incarnation that voted. If several voted, the earliest counts as received last. */
 export function toVotes(votes: readonly Identity[]): Votes {
   const byLife = votes.toSorted((a, b) => (a.incarnation < b.incarnation ? 1 : -1));
   return new Map(byLife.map(({ replicaId, incarnation }) => [replicaId, incarnation]));
@@ -67,16 +67,16 @@ export interface Bounds {
   readonly slots: 1 | 2;
   readonly crashes: number;
   readonly wipes: number;
-  /** Do leaders say what is chosen, and replicas learn and fetch it? */
+  /** Whether leaders announce chosen slots, and replicas learn and fetch them. */
   readonly learning: boolean;
-  /** Are values so large that a page of a promise holds one of them? */
+  /** Whether values are so large that a promise page holds only one. */
   readonly pages: boolean;
-  /** Does an acceptor answer a prepare again, with what it holds by then? */
+  /** Whether an acceptor responds to a repeated prepare, with its state at that time. */
   readonly answersAgain: boolean;
 }
 
 export interface State {
-  /** Numbers of records. */
+  /** The record number of each acceptor. */
   readonly records: readonly [number, number, number];
   /** A bit for each broadcast that was sent. */
   readonly sent: number;
@@ -89,7 +89,7 @@ export interface Step {
   readonly actor: number;
   readonly action: string;
   readonly state: State;
-  /** Values that a replica took for chosen in this step. */
+  /** The values that a replica learned as chosen in this step. */
   readonly learned: readonly SlotValue[];
 }
 
@@ -124,7 +124,7 @@ export class Model {
     this.initial = { records: [fresh, fresh, fresh], sent, crashes: 0, wipes: 0 };
   }
 
-  /** Two states are one if they differ only in the order of their acceptors. */
+  /** Symmetry reduction: two states are equal if they differ only in the order of their acceptors. */
   canonical(state: State): State {
     const [a, b, c] = state.records;
     if (a <= b && b <= c) return state;
@@ -136,7 +136,7 @@ export class Model {
     return `${records[0]},${records[1]},${records[2]},${sent},${crashes},${wipes}`;
   }
 
-  /** Everything that can happen next. */
+  /** All transitions that are possible from `state`. */
   steps(state: State): Step[] {
     const steps: Step[] = [];
     for (const number of this.accepts(state)) {
@@ -184,8 +184,8 @@ export class Model {
   }
 
   /**
-   * A waiting write matters only if its replica crashes. For all others, it is a message that arrives later,
-   * and that is another state already. So at most as many writes wait as replicas may still crash.
+   * A pending write matters only if its replica crashes. Otherwise it is equivalent to a delayed message, which another
+   * state already covers. So the number of pending writes is limited to the number of remaining crashes.
    */
   private pushWrite(
     state: State,
@@ -232,7 +232,7 @@ export class Model {
     });
   }
 
-  /** For any set of the promises made for its ballot, slot by slot. */
+  /** The accepts allowed by any subset of the promises made for the proposer's ballot, in slot order. */
   private acceptsAfter(
     lists: readonly (readonly Promised[])[],
     of: Ballot,
@@ -269,8 +269,8 @@ export class Model {
   }
 
   /**
-   * The last slot that a leader calls chosen: in its own slots because of the votes, below them because of
-   * the promises.
+   * The chosen-through messages that leaders may send. A leader knows that its own slots are chosen from the votes, and
+   * the slots below them from the promises.
    */
   private claims(state: State): number {
     if (!this.bounds.learning) return 0;
@@ -308,7 +308,7 @@ export class Model {
     return enough.map(({ chosen }) => chosen);
   }
 
-  // Numbers
+  // Numbering
 
   private bitsOf(fits: (broadcast: Broadcast) => boolean): number {
     return this.broadcasts.reduce((bits, broadcast, bit) => (fits(broadcast) ? bits | (1 << bit) : bits), 0);
@@ -328,7 +328,7 @@ export class Model {
     );
   }
 
-  /** Equal lists are the same array, so each can have a number. */
+  /** Equal lists are the same array (interned), so each can be assigned a number. */
   private keyOfLists(lists: readonly unknown[]): string {
     return lists
       .map((list) => {

@@ -1,8 +1,8 @@
 /**
- * Random faults on a test cluster, all from one seed: messages lost, doubled, reordered and late, partitions,
- * crashes, slow disks, killed roles, wiped directories, changes of the configuration, cuts of the log. The
- * oracle checks safety at every step. After the storm, the replicas that can vote must choose a value again,
- * and all must learn it.
+ * Random fault injection on a test cluster, driven by one seed: lost, duplicated, reordered and delayed messages,
+ * partitions, crashes, slow disks, killed roles, wiped directories, configuration changes and log truncation. The
+ * oracle checks safety at every step. After the faults stop, the replicas that can vote must choose a value again, and
+ * all replicas must learn it.
  */
 import assert from 'node:assert/strict';
 import { votersOf } from '../../src/configuration.js';
@@ -11,7 +11,7 @@ import type { Configuration, ReplicaId } from '../../src/types.js';
 import { Cluster, type Packet } from './cluster.js';
 import { batch, seededRandom } from './literals.js';
 
-/** How often each fault happens in a run: probabilities for a tick or a message. */
+/** The fault rates of a run: probabilities per tick or per message. */
 export interface Weather {
   readonly size: number;
   readonly ticks: number;
@@ -32,7 +32,7 @@ export interface Weather {
 
 const ROLES: readonly Role[] = ['acceptor', 'learner', 'proposer'];
 
-/** Draws the weather of a seed. */
+/** Derives the fault rates from a seed. */
 export function weatherOf(seed: number): Weather {
   const random = seededRandom(seed * 7919 + 17);
   const oneOf = <T>(...choices: readonly T[]): T => choices[Math.floor(random() * choices.length)] as T;
@@ -60,11 +60,11 @@ export interface StormReport {
   readonly cluster: Cluster;
   readonly slots: number;
   readonly reads: number;
-  /** Ticks between the end of the faults and the moment when all was well. */
+  /** Ticks from the end of the faults until the cluster had recovered. */
   readonly calmTicks: number;
 }
 
-/** Runs the storm of a seed. Throws at the first broken rule. */
+/** Runs the fault injection for a seed. Throws at the first invariant violation. */
 export function runStorm(seed: number, weather = weatherOf(seed)): StormReport {
   const storm = new Storm(seed, weather);
   storm.rage();
@@ -95,7 +95,7 @@ class Storm {
     }
   }
 
-  /** The faults stop. Returns the ticks until a new value was chosen and known to all. */
+  /** Stops the faults. Returns the number of ticks until a new value was chosen and learned by all replicas. */
   calm(): number {
     const { cluster } = this;
     cluster.heal();
@@ -198,7 +198,7 @@ class Storm {
           }
   }
 
-  /** Only if every configuration that may be in force keeps a majority of its disks. */
+  /** Wipes a replica, but only if every configuration that may be in force keeps a majority of its disks. */
   private wipeOne(): void {
     const { cluster } = this;
     const victim = this.pick(cluster.replicas);

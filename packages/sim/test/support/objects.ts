@@ -1,6 +1,6 @@
 import type { Test } from 'tap';
 
-/** Checks that the judge throws a safety violation of this rule. */
+/** Asserts that the invariant checker throws a safety violation of this rule. */
 export function objects(t: Test, rule: string, judging: () => void, message = rule): void {
   try {
     judging();

@@ -1,4 +1,4 @@
-/** What transactions do whose keys the state makes: entries of journals, and jobs of queues. */
+/** Transaction operations whose keys the state machine generates: appending journal entries and enqueuing jobs. */
 import {
   type Command,
   type CommandResult,
@@ -42,7 +42,7 @@ const valueOf = (state: KvState, key: string): string | null => {
   return entry && text(entry.value);
 };
 
-test('a job is stored with its place in the order', async (t) => {
+test('a job is stored with its position in the queue', async (t) => {
   const state = await stateAt(5);
   const added = { type: 'enqueued', id: 'one', added: true };
   t.same(await done(state, op.enqueue('q', { to: 'ä' }, { id: 'one' })), [added]);
@@ -58,7 +58,7 @@ test('a job is stored with its place in the order', async (t) => {
   t.equal(valueOf(state, `${QUEUE}ready/${digits(2)}`), 'two', 'numbers have no gap');
 });
 
-test('a delayed job has the time at which it may begin, by the clock in the log', async (t) => {
+test("a delayed job's start time is computed from the wall clock in the log", async (t) => {
   const state = await stateAt(5);
   const command = txn(op.enqueue('q', null, { id: 'a', delayMs: 500 }));
   const ballot = { counter: 1, replicaId: 1 };
@@ -68,7 +68,7 @@ test('a delayed job has the time at which it may begin, by the clock in the log'
   t.equal(valueOf(state, `${QUEUE}later/${digits(1_700_000_000_500)}-${digits(1)}`), 'a');
 });
 
-test('the state makes ids from the place in the log, which are no numbers from level 6 on', async (t) => {
+test('job ids are generated from the log position, and are not numeric from cluster version 6 on', async (t) => {
   for (const level of [5, 6]) {
     const state = await stateAt(level);
     const position = (state.appliedThrough + 1) * 2 ** 16;
@@ -84,7 +84,7 @@ test('the state makes ids from the place in the log, which are no numbers from l
   }
 });
 
-test('a job may end and come again under its id in one change', async (t) => {
+test('a job may be deleted and enqueued again with the same id in one transaction', async (t) => {
   const state = await stateAt(5);
   await done(state, op.enqueue('q', 'first', { id: 'daily' }));
   const again = await done(
@@ -102,7 +102,7 @@ test('a job may end and come again under its id in one change', async (t) => {
   );
 });
 
-test('a branch cannot name a key that the state makes in it', async (t) => {
+test('a branch cannot modify a key that the state machine generates in the same branch', async (t) => {
   const state = await stateAt(5);
   const entry = `kvd/journal/j/${digits(1)}`;
   const append = op.append('j', 'x');
@@ -116,14 +116,14 @@ test('a branch cannot name a key that the state makes in it', async (t) => {
   );
 });
 
-test('members of an older level do nothing with these operations', async (t) => {
+test('these operations are rejected without effect at an older cluster version', async (t) => {
   const state = await stateAt(4);
   for (const operation of [op.append('j', 'x'), op.enqueue('q', 1)])
     t.equal(await done(state, op.put('a', '1'), operation), 'KVD_LEVEL_TOO_LOW');
   t.equal(state.revision, 0);
 });
 
-test('a delayed job of an earlier release is moved only for a worker of today', async (t) => {
+test('at an older cluster version, a delayed job is promoted only if a worker of the current release is registered', async (t) => {
   const late = { clusterMs: 0, wallMs: 2_000_000_000_000 };
   const [old, recent] = [await stateAt(5), await stateAt(6)];
   for (const state of [old, recent]) await done(state, op.enqueue('q', null, { id: 'a', delayMs: 500 }));

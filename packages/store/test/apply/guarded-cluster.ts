@@ -1,4 +1,4 @@
-/** The state of a cluster with rights, whose clocks a test sets. */
+/** Test fixture: the state of a cluster with authentication enabled, and clocks that the test sets. */
 import {
   type Command,
   type CommandResult,
@@ -48,7 +48,7 @@ export class Cluster {
     await apply(this.state, { type: 'configuration', configuration });
   }
 
-  /** Runs a command with the secret, or with the token of this id. */
+  /** Runs commands as `who`, which is either a token's secret or its id. */
   async as(who: string, ...commands: readonly Command[]): Promise<CommandResult> {
     const token = who.length === 32 ? who : who === '' ? OWN_TOKEN : tokenIdOf(who);
     const asked = commands.map((command) =>
@@ -60,7 +60,7 @@ export class Cluster {
     return results.at(-1) as CommandResult;
   }
 
-  /** What a restart finds. */
+  /** Simulates a restart: flushes the state, loads it again and checks that its hash is unchanged. */
   async reload(): Promise<void> {
     await flush(this.state);
     const before = this.state.stateHash;

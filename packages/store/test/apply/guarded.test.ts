@@ -1,4 +1,7 @@
-/** Tests guarded commands: their preconditions are checked at their place in the log, and a retry gets the first result. */
+/**
+ * Tests guarded commands: their preconditions are checked at their position in the log, and a retry gets the first
+ * result.
+ */
 import {
   type Command,
   decodeCommand,
@@ -52,7 +55,7 @@ test('only the first compaction at a revision succeeds, and its retry does, too'
   t.equal(state.compactRevision, 2);
 });
 
-test('a transaction is refused if a compaction is before it, even in the same batch', async (t) => {
+test('a guarded transaction is rejected if a compaction precedes it, even in the same batch', async (t) => {
   const state = await stateAt(GUARDS_LEVEL);
   const success = [{ type: 'delete-range', from: bytes('a'), to: bytes('z') }] as const;
   const txn: Command = { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] };
@@ -64,7 +67,7 @@ test('a transaction is refused if a compaction is before it, even in the same ba
   ]);
 });
 
-test('a change of roles is refused if another one is before it', async (t) => {
+test('a guarded role change is rejected if another role change precedes it', async (t) => {
   const state = await stateAt(GUARDS_LEVEL);
   const create = (role: string, authRevision: number): Command =>
     guarded({ type: 'role-create', origin: NO_ORIGIN, role }, { authRevision });
@@ -75,7 +78,7 @@ test('a change of roles is refused if another one is before it', async (t) => {
   ]);
 });
 
-test('a guarded command does nothing until all members understand it', async (t) => {
+test('a guarded command is rejected until all members support it', async (t) => {
   const state = await stateAt(GUARDS_LEVEL - 1);
   t.match(await one(state, guarded({ type: 'compact', revision: 2 })), { code: 'KVD_LEVEL_TOO_LOW' });
   t.equal(state.compactRevision, 0);

@@ -1,4 +1,7 @@
-/** Who a token is, from IDENTITY_LEVEL on: a number that is new with every creation, and owns what the token made. */
+/**
+ * Token identity from IDENTITY_LEVEL on: each created token gets a new number, which owns everything that the token
+ * creates.
+ */
 import {
   type Command,
   datedCertificateIdOf,
@@ -35,7 +38,7 @@ const open: Command = { type: 'open-session' };
 const grant: Command = { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: DAY };
 
 for (const restarts of [false, true]) {
-  test(`a name that is used again owns nothing of its predecessor${restarts ? ', also after a restart' : ''}`, async (t) => {
+  test(`a token with a reused name owns nothing of its predecessor${restarts ? ', also after a restart' : ''}`, async (t) => {
     const cluster = await Cluster.start();
     t.same(await cluster.as('root', create('app', 'first')), DONE);
     const session = await cluster.as('first', open);
@@ -61,7 +64,7 @@ for (const restarts of [false, true]) {
   });
 }
 
-test('other rights and another secret leave a token what it owns', async (t) => {
+test('a token keeps what it owns when its permissions change or its secret is rotated', async (t) => {
   const cluster = await Cluster.start();
   await cluster.as('root', create('app', 'first', { endsMs: WALL + DAY, rate: 7 }));
   const lease = await cluster.as('first', grant);
@@ -77,7 +80,7 @@ test('other rights and another secret leave a token what it owns', async (t) => 
   t.match(await cluster.as('root', update('root', '')), { code: 'KVD_CONDITION_FALSE' }, 'the last admin');
 });
 
-test('whoever revokes its own token ends the session in which it does so', async (t) => {
+test('a token that revokes itself ends the session in which it does so', async (t) => {
   const cluster = await Cluster.start();
   await cluster.as('root', create('second', 'second', { admin: true }));
   const session = await cluster.as('second', open);
@@ -87,7 +90,7 @@ test('whoever revokes its own token ends the session in which it does so', async
   await cluster.reload();
 });
 
-test('a certificate from before its name was revoked does not count', async (t) => {
+test('a certificate issued before its name was revoked is rejected', async (t) => {
   const cluster = await Cluster.start();
   const of = (validFromMs: number): TokenId =>
     sentIdOf(datedCertificateIdOf('app', validFromMs), IDENTITY_LEVEL);
@@ -103,7 +106,7 @@ test('a certificate from before its name was revoked does not count', async (t) 
   t.match(await cluster.as(of(WALL + DAY), put('a', '1')), { type: 'put' });
 });
 
-test('tokens end by the time of the cluster, whatever the clock of a machine says', async (t) => {
+test("tokens expire by cluster time, regardless of any machine's wall clock", async (t) => {
   const cluster = await Cluster.start();
   await cluster.as('root', create('guest', 'guest', { endsMs: WALL + DAY }));
   cluster.wallMs = WALL + 365 * DAY;
@@ -118,7 +121,7 @@ test('tokens end by the time of the cluster, whatever the clock of a machine say
   t.match(await cluster.as('guest', put('a', '1')), UNAUTHENTICATED);
 });
 
-test('tokens from before the level end as they would have, and own what they owned', async (t) => {
+test('tokens created before IDENTITY_LEVEL keep their expiry and what they own', async (t) => {
   const cluster = await Cluster.start(IDENTITY_LEVEL - 1);
   await cluster.as('root', create('guest', 'guest', { endsMs: WALL + DAY }));
   const lease = await cluster.as('guest', grant);
@@ -136,7 +139,7 @@ test('tokens from before the level end as they would have, and own what they own
   });
 });
 
-test('whoever opens all sessions leaves some for others', async (t) => {
+test('a token that exhausts the sessions does not prevent others from opening one', async (t) => {
   const cluster = await Cluster.start();
   await cluster.as('root', create('greedy'), create('modest'));
   const some = Array.from({ length: 1_000 }, () => open);
@@ -153,7 +156,7 @@ test('whoever opens all sessions leaves some for others', async (t) => {
   t.match(await cluster.as('again', open), { type: 'session' }, 'a revoked token holds none');
 });
 
-test('whoever has many large results kept leaves some room for others', async (t) => {
+test('a token that exhausts the space for stored results leaves room for others', async (t) => {
   const cluster = await Cluster.start();
   await cluster.as('root', create('greedy'), create('modest'));
   await cluster.as('root', { ...put('large', ''), value: Buffer.alloc(63_000) } as Command);

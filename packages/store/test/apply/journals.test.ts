@@ -1,4 +1,6 @@
-/** Numbers of journals: no number is given twice, whatever happens to the entries, the replica or the cluster. */
+/**
+ * Journal sequence numbers: no number is assigned twice, whatever happens to the entries, the replica or the cluster.
+ */
 import {
   encodeCommand,
   encodeResponse,
@@ -50,7 +52,7 @@ const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
 const OWNER = { owner: '' };
 const MEMBER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), address: '127.0.0.1:1' } as const;
 
-/** The same table as another process loads it. */
+/** Returns a copy of the table as another process would load it. */
 function again(table: JournalTable): JournalTable {
   const other = new JournalTable();
   for (const { key, value } of table.takeChanges(1)) if (value !== null) other.load(key, value);
@@ -77,7 +79,7 @@ const append = (journal: string, value: string): TxnOperation => ({
   value: bytes(value),
 });
 
-/** The numbers that a transaction of these operations gives. */
+/** Returns the sequence numbers that a transaction of these operations assigns. */
 async function numbersOf(state: KvState, ...success: readonly TxnOperation[]): Promise<readonly number[]> {
   const [result] = await run(state, [{ type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] }]);
   if (result?.type !== 'txn') throw new Error(`it was refused: ${JSON.stringify(result)}`);
@@ -95,7 +97,7 @@ function pageOf(state: KvState, from = 0, limit = 0): Promise<JournalPage> {
 
 const shown = ({ entries }: JournalPage) => entries.map(({ index, value }) => `${index} ${text(value)}`);
 
-t.test('a table that was loaded again goes on with the same numbers and the same hash', async (t) => {
+t.test('a reloaded table continues with the same numbers and the same hash', async (t) => {
   const table = new JournalTable();
   table.enter(CLUSTER, 1);
   t.equal(table.hash.toString(), '0'.repeat(16), 'an empty one leaves the hash of the state as it is');
@@ -111,7 +113,7 @@ t.test('a table that was loaded again goes on with the same numbers and the same
 });
 
 t.test(
-  'a new cluster begins above all numbers that the old one may have given, also of new journals',
+  'a restored cluster starts above all numbers that the old one may have assigned, even for new journals',
   async (t) => {
     const table = new JournalTable();
     table.enter(CLUSTER, 1);
@@ -132,7 +134,7 @@ t.test(
   },
 );
 
-t.test('whoever begins too many journals leaves room for others', async (t) => {
+t.test('a token that creates too many journals leaves room for others', async (t) => {
   const table = new JournalTable();
   const taker = (owner: string) => ({ owner, isReplica: false, level: 5 });
   for (let i = 0; i < JOURNALS_MAX; i += 1) table.give(journalPrefix(`${i}`), 1, { owner: 'greedy' }, 0);
@@ -141,7 +143,7 @@ t.test('whoever begins too many journals leaves room for others', async (t) => {
   t.ok(table.has(journalPrefix('5')), 'and a journal that has begun goes on');
 });
 
-t.test('the surplus is what neither bound of the retention covers', async (t) => {
+t.test('entries are surplus only if neither retention limit covers them', async (t) => {
   const table = new JournalTable();
   table.enter(CLUSTER, 1);
   const surplus = (now: number) => [...table.surplus(now)].map(({ before }) => before);
@@ -179,7 +181,7 @@ t.test('a gap in the numbers does not count as entries', async (t) => {
   t.same([surplus(), [...other.surplus(0)]], [[5_000_002], [{ prefix: A, before: 5_000_002 }]]);
 });
 
-t.test('a number that somebody made up does not move other journals', async (t) => {
+t.test('a made-up sequence number in one journal does not affect other journals', async (t) => {
   const table = new JournalTable();
   table.enter(CLUSTER, 1);
   table.give(A, 7, OWNER, 0);
@@ -189,7 +191,7 @@ t.test('a number that somebody made up does not move other journals', async (t) 
   t.same([table.lastOf(A), table.lastOf(B)], [7 + RESTORE_STEP, madeUp + RESTORE_STEP]);
 });
 
-t.test('few marks tell ages to a sixteenth of the time', async (t) => {
+t.test('a few marks give entry ages to within a sixteenth of the retention time', async (t) => {
   const keepMs = 1000;
   let marks: readonly JournalTimeMark[] = [];
   for (let now = 0; now < 10_000; now += 7) {
@@ -231,31 +233,34 @@ async function restored(t: Test, state: KvState): Promise<KvState> {
   return kept(opened.state);
 }
 
-t.test('numbers go on whatever becomes of the entries, the process and the replica', async (t) => {
-  const state = await founded();
-  t.same(await numbersOf(state, append('a', 'one'), append('b', 'x'), append('a', 'two')), [1, 1, 2]);
-  await run(state, [keep('b', 5), put('key', 'value')]);
-  await flush(state);
-  const hash = state.contentHash;
-  await call<void>((done) => state.reload(done));
-  t.equal(state.contentHash, hash);
-  const all = [
-    { name: 'a', last: 2, keepEntries: 0, keepMs: 0 },
-    { name: 'b', last: 1, keepEntries: 5, keepMs: 0 },
-  ];
-  t.same([journalsOf(state), journalsOf(state, 'a')], [all, all.slice(1)]);
-  const reader = await call<SnapshotReader>((done) => state.openSnapshot(done));
-  const other = await founded();
-  await install(other, await readSnapshot(reader), reader.slot);
-  t.same([other.contentHash, journalsOf(other)], [hash, all]);
-  for (const each of [state, other]) {
-    await run(each, [delRange('', '')]);
-    t.same(await numbersOf(each, append('a', 'three')), [3], 'also after everything was deleted');
-  }
-  t.equal(other.stateHash, state.stateHash);
-});
+t.test(
+  'numbering continues after a reload, a snapshot install and the deletion of all entries',
+  async (t) => {
+    const state = await founded();
+    t.same(await numbersOf(state, append('a', 'one'), append('b', 'x'), append('a', 'two')), [1, 1, 2]);
+    await run(state, [keep('b', 5), put('key', 'value')]);
+    await flush(state);
+    const hash = state.contentHash;
+    await call<void>((done) => state.reload(done));
+    t.equal(state.contentHash, hash);
+    const all = [
+      { name: 'a', last: 2, keepEntries: 0, keepMs: 0 },
+      { name: 'b', last: 1, keepEntries: 5, keepMs: 0 },
+    ];
+    t.same([journalsOf(state), journalsOf(state, 'a')], [all, all.slice(1)]);
+    const reader = await call<SnapshotReader>((done) => state.openSnapshot(done));
+    const other = await founded();
+    await install(other, await readSnapshot(reader), reader.slot);
+    t.same([other.contentHash, journalsOf(other)], [hash, all]);
+    for (const each of [state, other]) {
+      await run(each, [delRange('', '')]);
+      t.same(await numbersOf(each, append('a', 'three')), [3], 'also after everything was deleted');
+    }
+    t.equal(other.stateHash, state.stateHash);
+  },
+);
 
-t.test('a restored cluster gives no number again', async (t) => {
+t.test('a restored cluster never reuses a number', async (t) => {
   const state = await founded();
   await numbersOf(state, append('a', 'one'), append('a', 'two'));
   await flush(state);
@@ -272,26 +277,32 @@ t.test('a restored cluster gives no number again', async (t) => {
   t.same(shown(await pageOf(copy, 2)), ['2 two', `${3 + RESTORE_STEP} three`]);
 });
 
-t.test('a journal that was begun after the backup does not begin anew in the restored cluster', async (t) => {
-  const state = await founded();
-  await run(state, [put('key', 'value')]);
-  await flush(state);
-  const copy = await restored(t, state);
-  t.same(await numbersOf(state, append('a', 'one'), append('a', 'two')), [1, 2]);
-  await run(copy, [put('key', 'other')]);
-  t.same(await numbersOf(copy, append('a', 'three'), append('b', 'x')), [1 + RESTORE_STEP, 1 + RESTORE_STEP]);
-  const first = (slot: number): number => {
-    const table = new JournalTable();
-    table.enter(CLUSTER, 1);
-    table.enter(CLUSTER, slot);
-    return table.lastOf(A) + 1;
-  };
-  t.equal(first(RESTORE_STEP - 1), 1);
-  for (const slot of [1, RESTORE_STEP - 1, 2 * RESTORE_STEP - 1])
-    t.ok(first(slot + RESTORE_STEP) - first(slot + 1000) > 0.99 * RESTORE_STEP, `a backup of slot ${slot}`);
-});
+t.test(
+  'a journal created after the backup does not restart its numbering in the restored cluster',
+  async (t) => {
+    const state = await founded();
+    await run(state, [put('key', 'value')]);
+    await flush(state);
+    const copy = await restored(t, state);
+    t.same(await numbersOf(state, append('a', 'one'), append('a', 'two')), [1, 2]);
+    await run(copy, [put('key', 'other')]);
+    t.same(await numbersOf(copy, append('a', 'three'), append('b', 'x')), [
+      1 + RESTORE_STEP,
+      1 + RESTORE_STEP,
+    ]);
+    const first = (slot: number): number => {
+      const table = new JournalTable();
+      table.enter(CLUSTER, 1);
+      table.enter(CLUSTER, slot);
+      return table.lastOf(A) + 1;
+    };
+    t.equal(first(RESTORE_STEP - 1), 1);
+    for (const slot of [1, RESTORE_STEP - 1, 2 * RESTORE_STEP - 1])
+      t.ok(first(slot + RESTORE_STEP) - first(slot + 1000) > 0.99 * RESTORE_STEP, `a backup of slot ${slot}`);
+  },
+);
 
-t.test('numbers go on above entries that were put by their keys', async (t) => {
+t.test('numbering continues above entries that were written directly by key', async (t) => {
   const state = await founded();
   const key = (index: number): string => `kvd/journal/a/${String(index).padStart(16, '0')}`;
   await run(state, [put(key(7), 'loaded'), put('kvd/journal/a/8', 'no entry')]);
@@ -303,7 +314,7 @@ t.test('numbers go on above entries that were put by their keys', async (t) => {
   t.same(await numbersOf(state, append('a', 'next')), [22]);
 });
 
-t.test('an entry never takes the place of one that nobody noted', async (t) => {
+t.test('an appended entry never overwrites an existing entry that the table does not track', async (t) => {
   const state = await founded(4);
   const key = (index: number): string => `kvd/journal/a/${String(index).padStart(16, '0')}`;
   for (let index = 1; index <= 100; index += 1) await run(state, [put(key(index), 'loaded')]);
@@ -319,7 +330,7 @@ t.test('an entry never takes the place of one that nobody noted', async (t) => {
   );
 });
 
-t.test('keys that no journal or queue can have begin none', async (t) => {
+t.test('keys that are invalid for a journal or queue do not create one', async (t) => {
   const state = await founded();
   const names = ['a'.repeat(257), 'ä'.repeat(129), 'a\nb', 'ä'.repeat(128)];
   for (const name of names) await run(state, [put(`kvd/journal/${name}/${'1'.padStart(16, '0')}`, 'x')]);
@@ -332,25 +343,28 @@ t.test('keys that no journal or queue can have begin none', async (t) => {
   t.doesNotThrow(() => encodeResponse(1, page), 'and the list can be sent');
 });
 
-t.test('jobs go on above those that were put by their keys, also those that begin later', async (t) => {
-  const state = await founded();
-  const place = (number: number): string => String(number).padStart(16, '0');
-  const enqueue = { type: 'enqueue', queue: 'q', data: bytes('1'), id: '', delayMs: 0 } as const;
-  const number = async (): Promise<string | undefined> => {
-    await numbersOf(state, { ...enqueue, attempts: 1, backoffMs: 1 });
-    const entries = await scanAll(state, {
-      from: bytes('kvd/queue/q/ready/'),
-      to: bytes('kvd/queue/q/ready0'),
-    });
-    return entries.map((each) => text(each.key)).at(-1);
-  };
-  await run(state, [put(`kvd/queue/q/later/${place(1_000)}-${place(7)}`, 'loaded')]);
-  t.equal(await number(), `kvd/queue/q/ready/${place(8)}`);
-  await run(state, [put(`kvd/queue/q/ready/${place(20)}`, 'loaded')]);
-  t.equal(await number(), `kvd/queue/q/ready/${place(21)}`);
-});
+t.test(
+  'job numbering continues above jobs that were written directly by key, including delayed ones',
+  async (t) => {
+    const state = await founded();
+    const place = (number: number): string => String(number).padStart(16, '0');
+    const enqueue = { type: 'enqueue', queue: 'q', data: bytes('1'), id: '', delayMs: 0 } as const;
+    const number = async (): Promise<string | undefined> => {
+      await numbersOf(state, { ...enqueue, attempts: 1, backoffMs: 1 });
+      const entries = await scanAll(state, {
+        from: bytes('kvd/queue/q/ready/'),
+        to: bytes('kvd/queue/q/ready0'),
+      });
+      return entries.map((each) => text(each.key)).at(-1);
+    };
+    await run(state, [put(`kvd/queue/q/later/${place(1_000)}-${place(7)}`, 'loaded')]);
+    t.equal(await number(), `kvd/queue/q/ready/${place(8)}`);
+    await run(state, [put(`kvd/queue/q/ready/${place(20)}`, 'loaded')]);
+    t.equal(await number(), `kvd/queue/q/ready/${place(21)}`);
+  },
+);
 
-t.test('a transaction that is refused gives no number', async (t) => {
+t.test('a rejected transaction consumes no number', async (t) => {
   const state = await founded();
   await run(state, [put('text', 'no number')]);
   const add: TxnOperation = { type: 'add', key: bytes('text'), delta: 1n };
@@ -358,7 +372,7 @@ t.test('a transaction that is refused gives no number', async (t) => {
   t.same(await numbersOf(state, append('a', 'one')), [1]);
 });
 
-t.test('pages have the entries in order, with who made them and when', async (t) => {
+t.test('pages list the entries in order, with their principal and time', async (t) => {
   const state = await founded();
   t.same(await pageOf(state), { type: 'journal', entries: [], last: 0, more: false, revision: 0 });
   for (let i = 1; i <= 700; i += 1) {

@@ -1,6 +1,6 @@
 /**
- * Deletions of very many keys: what they need is read before the slot is applied, and the state is the same
- * as if the keys were deleted one by one. The tests count reads and measure no time.
+ * Deletions of very many keys: their records are prefetched before the slot is applied, and the resulting state is the
+ * same as if the keys were deleted one by one. The tests count reads rather than measure time.
  */
 import { type Command, type CommandResult, encodeCommand } from '@kvd/protocol';
 import { test } from 'tap';
@@ -13,7 +13,7 @@ import { apply, batch, bytes, delRange, flush, put, randomFrom, run } from '../h
 const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
 const KEYS = 2_000;
 
-/** Counts how often it is read. */
+/** A store that counts its reads. */
 class CountingStore extends MemoryStore {
   lookups = 0;
   readers = 0;
@@ -59,7 +59,7 @@ function foresee(state: KvState, command: Command): Promise<CommandResult | null
   });
 }
 
-test('a range deletion is read before it is proposed, while others go on changing the range', async (t) => {
+test('a range deletion is prefetched before it is proposed, and stays correct while other writes change the range', async (t) => {
   const { state, store } = open();
   for (let first = 0; first < KEYS; first += 1000) await run(state, [txnOfPuts(first, 1000)]);
   await flush(state);
@@ -67,7 +67,7 @@ test('a range deletion is read before it is proposed, while others go on changin
   t.ok(state.readsRanges(encodeCommand(command)));
   t.notOk(state.readsRanges(encodeCommand(put('a', ''))));
   t.equal(await foresee(state, command), null);
-  // One key more, one less, one with another value, and all of that flushed.
+  // Add one key, delete one, update one, and flush all of it.
   await run(state, [put(name(KEYS), ''), put(name(1), 'anew')]);
   await flush(state);
   await run(state, [{ type: 'delete', origin: NO_ORIGIN, key: bytes(name(0)) }]);
@@ -84,7 +84,7 @@ test('a range deletion is read before it is proposed, while others go on changin
   t.equal(state.get(bytes(name(KEYS))), null);
 });
 
-test('a deletion of too much is refused before it is proposed, unless it was already done', async (t) => {
+test('an oversized deletion is rejected before it is proposed, unless it was already applied', async (t) => {
   const { state } = open();
   const [opened] = await run(state, [{ type: 'open-session' }]);
   const session = opened?.type === 'session' ? opened.session : 0;
@@ -101,7 +101,7 @@ test('a deletion of too much is refused before it is proposed, unless it was alr
   t.equal(state.revision, revision);
 });
 
-test('the end of a lease with many keys does not look them up one by one', async (t) => {
+test('revoking a lease with many keys does not look them up one by one', async (t) => {
   const { state, store } = open();
   const [granted] = await run(state, [{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1000 }]);
   const lease = granted?.type === 'lease' ? granted.lease : 0;
@@ -115,7 +115,7 @@ test('the end of a lease with many keys does not look them up one by one', async
   t.ok(state.get(bytes(name(0))));
 });
 
-test('leases that end at the same time end in portions', async (t) => {
+test('leases that expire at the same time are ended in batches', async (t) => {
   const { state } = open();
   const grants = Array.from(
     { length: 4 },
@@ -127,14 +127,14 @@ test('leases that end at the same time end in portions', async (t) => {
   t.strictSame(state.dueLeases(2000, 64), leases.slice(0, 2), 'no more than 10,000 keys at once');
 });
 
-test('a lease does not wait for thousands of another owner that ended before it', async (t) => {
+test("an expired lease does not wait behind thousands of another owner's leases that expired earlier", async (t) => {
   const leases = new LeaseTable();
   for (let id = 1; id <= 5_000; id += 1) leases.grant({ id }, { ttlMs: 1, expiresMs: id, owner: 'crowd' });
   leases.grant({ id: 5_001 }, { ttlMs: 1, expiresMs: 9_000, owner: 'lock' });
   t.strictSame(leases.due(9_000, 4), [1, 5_001, 2, 3]);
 });
 
-test('whether keys are deleted together or one by one, results and hashes are the same', async (t) => {
+test('deleting keys in bulk or one by one gives the same results and hashes', async (t) => {
   const seed = Math.floor(Math.random() * 1e6);
   t.comment(`seed ${seed}`);
   const random = randomFrom(seed);

@@ -1,4 +1,4 @@
-/** What level 5 adds to the state: transactions with many ranges, and slots with many of them. */
+/** What cluster version 5 adds to the state machine: transactions and slots with many ranges. */
 import {
   type Command,
   type CommandResult,
@@ -27,7 +27,7 @@ class CountingStore extends MemoryStore {
   }
 }
 
-/** A state whose cluster has the level from slot 2 on. */
+/** A state whose cluster version is `level` from slot 2 on. */
 async function stateAt(
   level: number,
   togetherKeys = 256,
@@ -83,7 +83,7 @@ test('a transaction deletes 256 ranges at once, in memory and on disk', async (t
   t.ok(state.get(bytes('other')));
 });
 
-test('in slots below level 5 it does nothing, however it is wrapped', async (t) => {
+test('below cluster version 5 a transaction with many ranges is rejected, however it is wrapped', async (t) => {
   const state = await stateAt(4);
   await run(state, [put(`${shelf(0)}a`, '')]);
   const { contentHash } = state;
@@ -99,19 +99,19 @@ test('in slots below level 5 it does nothing, however it is wrapped', async (t) 
   t.equal(codeOf((await run(state, [reap(4)]))[0]), 'txn');
 });
 
-test('the level of the slot decides how many ranges its batch has, so an old log gives the old results', async (t) => {
+test('the cluster version of a slot determines the range limit of its batch, so an old log gives the old results', async (t) => {
   const many = Array.from({ length: 17 }, () => delRange('x', 'y'));
   const [before, after] = [await stateAt(4), await stateAt(5)];
   t.same((await run(before, many)).map(codeOf), [...Array<string>(16).fill('deleted'), 'KVD_OVERLOADED']);
   t.same((await run(after, many)).map(codeOf), Array<string>(17).fill('deleted'));
   const most = Array.from({ length: 1025 }, () => delRange('x', 'y'));
   t.same((await run(after, most)).map(codeOf).slice(1023), ['deleted', 'KVD_OVERLOADED']);
-  // A member of level 4 cannot read the first command. So its ranges do not count.
+  // A member at cluster version 4 cannot decode the first command, so its ranges do not count.
   const results = await run(before, [reap(20), delRange('x', 'y')]);
   t.same(results.map(codeOf), ['KVD_LEVEL_TOO_LOW', 'deleted']);
 });
 
-test('the ranges of a transaction have limits together, which 4 deletions and 8 compares cannot reach', async (t) => {
+test('the ranges of a transaction share combined limits, which 4 deletions and 8 compares cannot reach', async (t) => {
   const keys = new DeleteSet();
   const record = putRecord(bytes('k'), bytes(''), null, { revision: 1, lease: { id: 0 }, apartBytes: 512 });
   for (let i = 0; i < 100_000; i += 1) keys.add(String(i), record, false);
@@ -142,7 +142,7 @@ test('the ranges of a transaction have limits together, which 4 deletions and 8 
   t.equal(codeOf((await run(state, [compares(11)]))[0]), 'KVD_TOO_LARGE');
 });
 
-test('no more is read for a transaction once it is sure to be refused', async (t) => {
+test('prefetching stops once a transaction is certain to be rejected', async (t) => {
   const state = await stateAt(5);
   for (const half of [0, 1])
     await run(
@@ -162,7 +162,7 @@ test('no more is read for a transaction once it is sure to be refused', async (t
   t.equal(state.reads.readers, readers + 2, 'before it is applied');
 });
 
-test('many ranges deleted together or key by key: results and hashes are the same', async (t) => {
+test('deleting many ranges in bulk or key by key gives the same results and hashes', async (t) => {
   const seed = Math.floor(Math.random() * 1e6);
   t.comment(`seed ${seed}`);
   const random = randomFrom(seed);

@@ -1,4 +1,4 @@
-/** Queues at cluster version 7: reused ids, lost workers, steps, quotas of schedules, and records written by hand. */
+/** Queues at cluster version 7: reused ids, lost workers, steps, quotas for schedules, and manually written records. */
 import {
   CLIENT_FRAME_BYTES_MAX,
   type Command,
@@ -41,7 +41,7 @@ async function start(level = STRICT_QUEUES_LEVEL) {
   const valueOf = (key: string) => text(cluster.state.get(bytes(key))?.value ?? bytes('absent'));
   const kinds = async () =>
     (await scanAll(cluster.state)).map(({ key }) => text(key).split('/')[3]).filter(Boolean);
-  /** Registers a worker that reports its starts. */
+  /** Registers a worker that reports which jobs it has started. */
   const addWorker = async (name: string, room: number) => {
     const granted = await cluster.as('root', { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1e6 });
     const lease = granted.type === 'lease' ? granted.lease : 0;
@@ -53,7 +53,7 @@ async function start(level = STRICT_QUEUES_LEVEL) {
       crash: () => cluster.as('root', { type: 'lease-revoke', origin: NO_ORIGIN, lease }),
     };
   };
-  /** One round of the leader, a second later. */
+  /** Advances the clock by a second and runs one round of the leader's queue timers. */
   const tend = async () => {
     cluster.wallMs += 1_000;
     const { queues, schedules } = cluster.state.queuesToTend(cluster);
@@ -67,7 +67,7 @@ async function start(level = STRICT_QUEUES_LEVEL) {
 const step = (id: string, number: number, result = '1'): TxnOperation =>
   op.put(keys.step(id, number), `{"name":"s${number}","result":${result}}`);
 
-test('a job that takes over an id in the transaction that frees it is a new job', async (t) => {
+test('a job that reuses an id in the transaction that frees it is a new job', async (t) => {
   const frees = {
     finished: [op.moveJob('q', 'a', 'done')],
     'finished with a result': [op.moveJob('q', 'a', 'done', { value: 1 })],
@@ -111,7 +111,7 @@ test('an attempt counts only if the worker has started it', async (t) => {
   t.notOk((await kinds()).includes('started'), 'the worker leaves no key');
 });
 
-test('a worker that is offline gets no jobs until it is back', async (t) => {
+test('an offline worker gets no jobs until it is back online', async (t) => {
   const { commit, kinds, addWorker } = await start();
   const worker = await addWorker('w', 1);
   await commit(op.put(keys.of('offline', 'w'), ''), op.enqueue('q', 1, { id: 'a' }));
@@ -123,7 +123,7 @@ test('a worker that is offline gets no jobs until it is back', async (t) => {
   t.same(await kinds(), ['job', 'ready']);
 });
 
-test('jobs that crashed together run alone, and only the one that crashes alone uses up its attempts', async (t) => {
+test('jobs that crashed together are retried in isolation, and only the one that crashes alone uses up its attempts', async (t) => {
   for (const [attempts, sharedCrashes] of [
     [1, 1],
     [3, 2],
@@ -150,7 +150,7 @@ test('jobs that crashed together run alone, and only the one that crashes alone 
   }
 });
 
-test('after a crash the last attempt runs alone, also if the worker had no other job', async (t) => {
+test('after a crash the last attempt runs in isolation, even if the worker had no other job', async (t) => {
   const { commit, job, addWorker } = await start();
   await commit(op.enqueue('q', 0, { id: 'a', attempts: 2 }));
   const first = await addWorker('first', 10);
@@ -161,7 +161,7 @@ test('after a crash the last attempt runs alone, also if the worker had no other
   t.ok(isIsolated(job('a')), 'a job of another queue in the same process may have caused the crash');
 });
 
-test('a worker gets the steps of its job where 0.4.0 has them, and they go with the job', async (t) => {
+test("a worker receives a job's steps in its notes, as in 0.4.0, and they are deleted with the job", async (t) => {
   const { commit, job, kinds } = await start();
   const notesOf = (id: string): unknown => JSON.parse(text(job(id).notes) || '{}');
   await commit(...['a', 'a/00001'].map((id) => op.enqueue('q', 0, { id })));
@@ -189,7 +189,7 @@ test('one command deletes a bounded number of steps', async (t) => {
   t.match(await commit(op.delete(keys.of('job', 'j0'))), { succeeded: true });
 });
 
-test('the jobs of a schedule count for its token, and a run beyond the quota is skipped', async (t) => {
+test("a schedule's jobs count against its token's quota, and a run that would exceed it is skipped", async (t) => {
   const { cluster, commit, page, valueOf, tend } = await start();
   const grants = [{ access: 'write', prefix: bytes(keys.prefix) } as const];
   await cluster.as('root', {
@@ -210,7 +210,7 @@ test('the jobs of a schedule count for its token, and a run beyond the quota is 
   t.notMatch(valueOf(keys.of('schedule', 's')), 'skipped');
 });
 
-test('a schedule that cannot add its job holds up no other one', async (t) => {
+test('a schedule that cannot enqueue its job does not block other schedules', async (t) => {
   const { cluster, commit, page, valueOf } = await start();
   const schedule = (id: string) => op.put(keys.of('schedule', id), '{"everyMs":1,"nextMs":1}');
   await commit(
@@ -224,7 +224,7 @@ test('a schedule that cannot add its job holds up no other one', async (t) => {
   t.match(valueOf(keys.of('schedule', 'huge')), '"nextMs":2,"skipped":"data-too-large"');
 });
 
-test('each round of the leader serves every light queue, and the heavy ones in turn', async (t) => {
+test('each round of the queue timers serves every light queue, and the heavy ones round-robin', async (t) => {
   const { commit, tend } = await start();
   for (const queue of ['heavy1', 'heavy2'])
     for (let i = 0; i < 10; i += 1)
@@ -237,7 +237,7 @@ test('each round of the leader serves every light queue, and the heavy ones in t
   t.same(served, ['heavy1,light', 'heavy2,light', 'heavy1,light', 'heavy2,light']);
 });
 
-test('a malformed record has no effect from version 7 on, also if it was written before', async (t) => {
+test('a malformed record has no effect from cluster version 7 on, even if it was written earlier', async (t) => {
   const { cluster, commit, job, addWorker, tend } = await start(JOBS_LEVEL);
   await commit(
     op.put(`${keys.prefix}paused/`, ''),
@@ -270,7 +270,7 @@ test('a write that the dispatcher undoes leaves no gap in the history', async (t
   }
 });
 
-test('a page fits into a message, however large its jobs are', async (t) => {
+test('a page of jobs fits in one message, however large the jobs are', async (t) => {
   const { commit, page, addWorker } = await start();
   const large = new JsonText(`"${'x'.repeat(JOB_DATA_BYTES_MAX - 2)}"`);
   await addWorker('w', 2);

@@ -1,4 +1,4 @@
-/** What counts for a token, and what its quota refuses. */
+/** Quotas: what counts toward a token's usage, and which writes its quota rejects. */
 import {
   type Command,
   type CommandResult,
@@ -65,7 +65,7 @@ const usedBy = ({ state }: Cluster, name: string): TokenStorageUsage | undefined
   state.auth(tokenIdOf(name), WALL, false).tokens[0]?.used;
 const isRefused = (result: CommandResult): boolean => result.type === 'error' && isOverQuota(result);
 
-test('a record keeps its account beside the largest numbers', async (t) => {
+test('a record stores its quota account alongside the largest possible revision', async (t) => {
   const revision = Number.MAX_SAFE_INTEGER;
   for (const account of [0, 1, 2 ** 11, 2 ** 22 + 5, 2 ** 32 - 1]) {
     const record = putRecord(bytes('k'), bytes('v'), null, {
@@ -79,7 +79,7 @@ test('a record keeps its account beside the largest numbers', async (t) => {
   }
 });
 
-test('at its quota a token can add nothing, and can replace and delete', async (t) => {
+test('a token at its quota cannot add keys, but can replace and delete them', async (t) => {
   const cluster = await Cluster.start(QUOTAS_LEVEL);
   await cluster.as('root', create('app', ['a/']));
   await cluster.as('app', put('a/1', 'one'), put('a/2', 'two'), put('a/3', 'six'));
@@ -110,7 +110,7 @@ test('at its quota a token can add nothing, and can replace and delete', async (
   );
 });
 
-test('below its level nothing is counted, and no quota can be set', async (t) => {
+test('below the cluster version for quotas, usage is not counted and no quota can be set', async (t) => {
   const cluster = await Cluster.start(QUOTAS_LEVEL - 1);
   await cluster.as('root', create('app', ['']));
   await cluster.as('app', put('old', 'x'));
@@ -121,7 +121,7 @@ test('below its level nothing is counted, and no quota can be set', async (t) =>
   t.same(usedBy(cluster, 'app'), { keys: 1, bytes: 4 });
 });
 
-test('a full queue can be worked off', async (t) => {
+test('jobs can still be processed when the queue has filled the quota', async (t) => {
   const cluster = await Cluster.start(QUOTAS_LEVEL);
   await cluster.as('root', create('app', ['kvd/queue/q/', 'kvd/journal/j/'], { maxKeys: 4 }));
   const add = (id: string): Promise<CommandResult> => cluster.as('app', txn(op.enqueue('q', {}, { id })));
@@ -149,7 +149,7 @@ test('a full queue can be worked off', async (t) => {
 });
 
 for (const level of [QUOTAS_LEVEL, STRICT_QUEUES_LEVEL]) {
-  test(`far beyond its quota, a token can end a job only from version 7 on (version ${level})`, async (t) => {
+  test(`a token far over its quota can finish a job only from cluster version 7 on (version ${level})`, async (t) => {
     const cluster = await Cluster.start(level);
     await cluster.as('root', create('app', ['kvd/queue/q/']));
     await cluster.as('app', txn(op.enqueue('q', {}, { id: '1' })));
@@ -169,7 +169,7 @@ for (const level of [QUOTAS_LEVEL, STRICT_QUEUES_LEVEL]) {
 }
 
 for (const seed of [1, 2]) {
-  test(`use and refusals are those of a plain count (seed ${seed})`, async (t) => {
+  test(`usage and rejections match a simple reference model (seed ${seed})`, async (t) => {
     const random = randomFrom(seed);
     const below = (count: number): number => Math.floor(random() * count);
     const pick = <T>(all: readonly T[]): T => all[below(all.length)] as T;
@@ -177,7 +177,7 @@ for (const seed of [1, 2]) {
     let cluster = await Cluster.start(QUOTAS_LEVEL);
     const rights = new Map(names.map((name) => [name, prefixes]));
     for (const name of names) await cluster.as('root', create(name, prefixes, quota));
-    /** Who wrote each key last, and how long its value is. */
+    /** The last writer of each key, and the length of its value. */
     let keys = new Map<string, { by: string; length: number }>();
     const count = (all: typeof keys, name: string): TokenStorageUsage => {
       const own = [...all].filter(

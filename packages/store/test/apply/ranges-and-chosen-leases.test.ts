@@ -1,4 +1,4 @@
-/** What level 4 adds to the state: compares of ranges, and leases with ids that clients choose. */
+/** The features that cluster version 4 adds to the state machine: range compares, and leases with client-chosen ids. */
 import {
   type Command,
   type CommandResult,
@@ -17,7 +17,7 @@ const MEMBER = { replicaId: 1, incarnation: 'ab'.repeat(16), role: 'voter', addr
 const LONG = 2n ** 62n + 5n;
 const LONG_NUMBER = 2 ** 52 + 5;
 
-/** A state whose cluster has the level from slot 2 on. */
+/** A state with the given cluster version in effect from slot 2 on. */
 async function stateAt(level: number): Promise<KvState> {
   const state = createMemoryState();
   const clusterId = 'cd'.repeat(16);
@@ -60,7 +60,7 @@ function leasesOf(state: KvState, lease = 0): LeasesPage['leases'] {
   return state.leases({ type: 'leases', timeoutMs: 1, consistency: 'stale', lease, after: 0 }).leases;
 }
 
-test('a compare of a range sees what is on disk, in memory, and earlier in the batch', async (t) => {
+test('a range compare sees keys on disk, in memory, and written earlier in the batch', async (t) => {
   const state = await stateAt(4);
   await run(state, [put('a1', 'x'), put('a2', 'y'), put('b', 'z')]);
   await flush(state);
@@ -84,7 +84,7 @@ test('a compare of a range sees what is on disk, in memory, and earlier in the b
   t.match(third, { type: 'txn', succeeded: true });
 });
 
-test('a compared range of more than 10,000 keys is refused, wherever they are', async (t) => {
+test('a range compare over more than 10,000 keys is rejected, whether they are in memory or on disk', async (t) => {
   const state = await stateAt(4);
   const many = Array.from({ length: 10_000 }, (_, i) => put(`k${String(i).padStart(5, '0')}`, ''));
   for (const half of [many.slice(5000), many.slice(0, 5000)]) await run(state, half);
@@ -99,7 +99,7 @@ test('a compared range of more than 10,000 keys is refused, wherever they are', 
   t.match(result, { succeeded: true }, 'a deletion before it in the batch makes room');
 });
 
-test('a client chooses the id of its lease, once as long as it lives', async (t) => {
+test('a client can choose a lease id, which cannot be granted again while the lease exists', async (t) => {
   const state = await stateAt(4);
   const results = await run(state, [grant(7n), grant(7n), grant(LONG), grant(LONG), grant()]);
   t.same(results.map(codeOf), ['lease', 'KVD_LEASE_EXISTS', 'lease', 'KVD_LEASE_EXISTS', 'lease']);
@@ -108,7 +108,7 @@ test('a client chooses the id of its lease, once as long as it lives', async (t)
   t.match(state.get(bytes('a')), { lease: LONG_NUMBER, leaseId: LONG });
   t.notOk('leaseId' in (state.get(bytes('b')) ?? {}));
 
-  // The next slot would give this number to its first lease.
+  // The next slot would assign this id to its first lease.
   const next = (state.appliedThrough + 2) * 2 ** 16;
   await run(state, [grant(BigInt(next))]);
   const [skipped] = await run(state, [grant()]);
@@ -122,7 +122,7 @@ test('a client chooses the id of its lease, once as long as it lives', async (t)
   );
 });
 
-test('a lease that was moved has the time that it had left, and all of it once kept alive', async (t) => {
+test('a migrated lease keeps its remaining TTL, and a keep-alive restores the full TTL', async (t) => {
   const state = await stateAt(4);
   await run(state, [{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 5000, id: 7n, leftMs: 900 }]);
   t.match(leasesOf(state), [{ lease: 7, ttlMs: 5000, remainingMs: 900 }]);
@@ -130,7 +130,7 @@ test('a lease that was moved has the time that it had left, and all of it once k
   t.match(leasesOf(state), [{ remainingMs: 5000 }]);
 });
 
-test('an id that is used again gets its keys, on disk and in a snapshot too', async (t) => {
+test('a reused lease id has only its own keys, also on disk and in a snapshot', async (t) => {
   const state = await stateAt(4);
   const revoke = (lease: number): Command => ({ type: 'lease-revoke', origin: NO_ORIGIN, lease });
   for (const [id, lease] of [
@@ -158,7 +158,7 @@ test('an id that is used again gets its keys, on disk and in a snapshot too', as
   t.equal(other.contentHash, state.contentHash);
 });
 
-test('below level 4 both are refused, so that members of an older release agree', async (t) => {
+test('below cluster version 4, range compares and chosen lease ids are rejected, so that members of an older release agree', async (t) => {
   const state = await stateAt(3);
   const results = await run(state, [grant(7n), when(count('', '', '=', 0)), grant()]);
   t.same(results.map(codeOf), ['KVD_LEVEL_TOO_LOW', 'KVD_LEVEL_TOO_LOW', 'lease']);

@@ -1,4 +1,4 @@
-/** Tokens and rights in the state: commands are judged when they are applied. */
+/** Tokens and permissions in the state machine: commands are authorized when they are applied. */
 import {
   certificateIdOf,
   type Command,
@@ -32,7 +32,7 @@ import {
 
 const MEMBER = { replicaId: 1, incarnation: 'ab'.repeat(16), role: 'voter', address: '127.0.0.1:1' } as const;
 
-/** A state whose cluster has the level from slot 2 on. */
+/** A state with the given cluster version in effect from slot 2 on. */
 async function stateAt(level: number, store?: MemoryStore): Promise<KvState> {
   const state = new KvState(store ?? (await freshMemoryStore()), freshState());
   const configuration = {
@@ -84,7 +84,7 @@ const rotate = (name: string, secret: string): Command => ({
 const FORBIDDEN = { type: 'error', code: 'KVD_FORBIDDEN' };
 const UNAUTHENTICATED = { type: 'error', code: 'KVD_UNAUTHENTICATED' };
 
-/** Rights are on; ann writes a/, bob reads a/ and writes b/. */
+/** Authentication is enabled; ann may write a/, and bob may read a/ and write b/. */
 async function guarded(store?: MemoryStore): Promise<KvState> {
   const state = await stateAt(2, store);
   t_same(await run(state, [create('ann', [write('a/')]), create('bob', [read('a/'), write('b/')]), enable]));
@@ -95,7 +95,7 @@ function t_same(results: readonly CommandResult[]): void {
   for (const result of results) if (result.type !== 'done') throw new Error(JSON.stringify(result));
 }
 
-test('without rights everybody may do everything, with and without a token', async (t) => {
+test('with authentication disabled, everything is allowed, with or without a token', async (t) => {
   const state = await stateAt(2);
   t.match(await as(state, '', put('a/1', '1')), { type: 'put' });
   t.match(await as(state, 'stranger', put('a/1', '2')), { type: 'put' });
@@ -103,7 +103,7 @@ test('without rights everybody may do everything, with and without a token', asy
   t.match(await as(state, 'ann', put('a/1', '3')), { type: 'put' });
 });
 
-test('with rights, each token may do what it was made for', async (t) => {
+test('with authentication enabled, each token may do only what its permissions allow', async (t) => {
   const state = await guarded();
   t.match(await as(state, '', put('a/1', '1')), UNAUTHENTICATED);
   t.match(await as(state, 'stranger', put('a/1', '1')), UNAUTHENTICATED);
@@ -129,7 +129,7 @@ test('a command after a revocation in the same slot is refused', async (t) => {
   t.equal(text(state.get(bytes('a/1'))?.value ?? bytes('')), 'before');
 });
 
-test('a rotated token has a new secret, and the other tokens stay', async (t) => {
+test('a rotated token has a new secret, and other tokens are unaffected', async (t) => {
   const state = await guarded();
   t_same([await as(state, 'root', rotate('ann', 'new secret'))]);
   t.match(await as(state, 'ann', put('a/1', '1')), UNAUTHENTICATED);
@@ -140,7 +140,7 @@ test('a rotated token has a new secret, and the other tokens stay', async (t) =>
   t.match(await as(state, 'root', create('ann', [])), { code: 'KVD_CONDITION_FALSE' });
 });
 
-test('a token ends by the time in the batch', async (t) => {
+test('a token expires according to the wall time in the batch', async (t) => {
   const state = await stateAt(2);
   t_same(await run(state, [create('ann', [write('')], { endsMs: 1_000 }), enable]));
   const at = async (wallMs: number): Promise<unknown> => {
@@ -157,7 +157,7 @@ test('a token ends by the time in the batch', async (t) => {
   t.match(await at(1_000), UNAUTHENTICATED);
 });
 
-test('the last lasting admin cannot lock everybody out', async (t) => {
+test('the last non-expiring admin token cannot be revoked, which prevents a lockout', async (t) => {
   const state = await guarded();
   t_same([await as(state, 'root', create('guest', [], { admin: true, endsMs: 10 ** 15 }))]);
   t.match(await as(state, 'root', revoke('root')), { code: 'KVD_CONDITION_FALSE' });
@@ -166,7 +166,7 @@ test('the last lasting admin cannot lock everybody out', async (t) => {
   t.match(await as(state, 'root', put('a', '1')), UNAUTHENTICATED);
 });
 
-test('a session serves only who opened it, whatever its number (outcomes, stored results)', async (t) => {
+test('only the token that opened a session can use it, even if another has its id (outcomes, stored results)', async (t) => {
   const state = await guarded();
   const opened = await as(state, 'ann', { type: 'open-session', principal: 'somebody else' });
   const session = opened.type === 'session' ? opened.session : 0;
@@ -180,7 +180,7 @@ test('a session serves only who opened it, whatever its number (outcomes, stored
   });
 });
 
-test('the history names the token, not what the client claims', async (t) => {
+test('the history records the token name, not the principal that the client claims', async (t) => {
   const state = await guarded();
   state.watchRevisions(true);
   const claim = (key: string): Command => ({
@@ -205,7 +205,7 @@ test('the history names the token, not what the client claims', async (t) => {
   t.match(page.revisions.at(-1)?.note, { principal: 'ann', reason: 'why not' });
 });
 
-test('two tokens with the same idempotency key do not meet', async (t) => {
+test('the same idempotency key does not collide between two tokens', async (t) => {
   const state = await stateAt(2);
   const before = await as(state, '', keyed('old', put('a/0', '1')));
   t_same(await run(state, [create('ann', [write('a/')]), create('bob', [write('')]), enable]));
@@ -223,7 +223,7 @@ test('two tokens with the same idempotency key do not meet', async (t) => {
   t.notSame(await as(state, 'bob', keyed('k', put('a/1', '1'))), first, 'a request of his own');
 });
 
-test('when rights are off again, a retry is known for as long as its token is', async (t) => {
+test('after authentication is disabled, a retry is deduplicated for as long as its token exists', async (t) => {
   const state = await guarded();
   const first = await as(state, 'ann', keyed('k', put('a/1', '1')));
   t_same([await as(state, 'root', disable)]);
@@ -232,7 +232,7 @@ test('when rights are off again, a retry is known for as long as its token is', 
   t.notSame(await as(state, 'ann', keyed('k', put('a/1', '1'))), first, 'nobody knows whose request it was');
 });
 
-test('an id that stands for the certificate of another name is refused', async (t) => {
+test('a token id that equals the certificate id of another name is rejected', async (t) => {
   const state = await guarded();
   const forged = (of: string): Command => create('eve', [write('')], {}, certificateIdOf(of));
   t.match(await as(state, 'root', forged('ann')), { code: 'KVD_BAD_REQUEST' });
@@ -240,14 +240,14 @@ test('an id that stands for the certificate of another name is refused', async (
   t.match(await as(state, 'root', create('zoe', [])), { code: 'KVD_BAD_REQUEST' });
 });
 
-test('a token cannot name the idempotency key of another one', async (t) => {
+test('a token cannot forge the idempotency key of another token', async (t) => {
   const state = await guarded();
   const first = await as(state, 'ann', keyed('k', put('a/1', '1')));
   t.match(first, { type: 'put' });
   t.notSame(await as(state, 'root', keyed('ann\0k', put('a/1', '1'))), first, 'it is a request of its own');
 });
 
-test('a lease is of use only to who was granted it (GHSA-x35m-3gp4-4fh5, GHSA-3p4g-rcw5-8298)', async (t) => {
+test('another non-admin token cannot use a lease that it was not granted (GHSA-x35m-3gp4-4fh5, GHSA-3p4g-rcw5-8298)', async (t) => {
   const state = await guarded();
   const granted = await as(state, 'ann', { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 60_000 });
   const lease = granted.type === 'lease' ? granted.lease : 0;
@@ -266,7 +266,7 @@ test('a lease is of use only to who was granted it (GHSA-x35m-3gp4-4fh5, GHSA-3p
   t.match(await as(state, 'ann', { type: 'lease-revoke', origin: NO_ORIGIN, lease }), { deleted: 1 });
 });
 
-test('reads and watches are judged by the same rules', async (t) => {
+test('reads and watches are authorized by the same rules', async (t) => {
   const state = await guarded();
   const needs = needsOfWatch({ from: bytes('a/'), to: bytes('a0') });
   t.equal(
@@ -287,7 +287,7 @@ test('reads and watches are judged by the same rules', async (t) => {
   t.match(state.auth(tokenIdOf('ann'), 0, true), { enabled: true, name: 'ann', tokens: [{}, {}] });
 });
 
-test('in a cluster with an older member nothing of it counts', async (t) => {
+test('in a cluster with an older member, auth commands are rejected and authentication stays disabled', async (t) => {
   const state = await stateAt(1);
   const tooLow = { code: 'KVD_LEVEL_TOO_LOW' };
   t.match(await run(state, [enable, asked('ann', put('a', '1')), put('a', '1')]), [
@@ -298,7 +298,7 @@ test('in a cluster with an older member nothing of it counts', async (t) => {
   t.notOk(state.rights.enabled);
 });
 
-test('tokens survive a restart, and go with a snapshot', async (t) => {
+test('tokens survive a restart and are included in a snapshot', async (t) => {
   const store = await freshMemoryStore();
   const state = await guarded(store);
   const granted = await as(state, 'ann', { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 60_000 });
@@ -323,7 +323,7 @@ test('tokens survive a restart, and go with a snapshot', async (t) => {
   }
 });
 
-test('from level 6 on, every token may grant a lease, and changes of rights are counted', async (t) => {
+test('from cluster version 6 on, every token may grant a lease, and permission changes are counted', async (t) => {
   for (const [level, granted, changes] of [
     [5, FORBIDDEN, 0],
     [6, { type: 'lease' }, 2],
@@ -341,7 +341,7 @@ test('from level 6 on, every token may grant a lease, and changes of rights are 
   }
 });
 
-test('a short transaction cannot write much by keeping large values', async (t) => {
+test('a small transaction cannot cause a large write through puts that keep large existing values', async (t) => {
   const state = await stateAt(6);
   const keys = ['a', 'b', 'c', 'd', 'e'].map((key) => bytes(key));
   for (const key of keys)

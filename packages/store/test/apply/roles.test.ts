@@ -1,4 +1,4 @@
-/** Roles and passwords, as the state keeps them. */
+/** Roles and passwords in the state machine. */
 import {
   certificateIdOf,
   type Command,
@@ -59,7 +59,7 @@ const keysOf = ({ state }: Cluster): readonly string[] => {
   );
 };
 
-test('what a role may do is what its tokens may do, at once and after a restart', async (t) => {
+test('the permissions of a role apply to its tokens, immediately and after a restart', async (t) => {
   const cluster = await Cluster.start();
   await cluster.as('root', role('app'), allow('app', 'b', 'd'), user('ann', 'x'), give('ann', 'app'));
   await cluster.reload();
@@ -83,7 +83,7 @@ test('what a role may do is what its tokens may do, at once and after a restart'
   );
 });
 
-test('a login ends with its password, and with its user', async (t) => {
+test('a login becomes invalid when its password is changed or its user is deleted', async (t) => {
   const cluster = await Cluster.start();
   await cluster.as('root', user('ann', 'old'), give('ann', 'root'));
   t.match(await cluster.as(login('old'), put('a', '1')), { type: 'put' });
@@ -101,7 +101,7 @@ test('a login ends with its password, and with its user', async (t) => {
   );
 });
 
-test('the last admin stays one, also if a role makes it one', async (t) => {
+test('the last admin cannot lose admin status, even if it comes from a role', async (t) => {
   const cluster = await Cluster.start();
   await cluster.as('root', user('ann', 'x'), give('ann', 'root'));
   t.same(await cluster.as(login('x'), { type: 'token-revoke', origin, name: 'root' }), DONE);
@@ -113,7 +113,7 @@ test('the last admin stays one, also if a role makes it one', async (t) => {
   t.match(await cluster.as('', { type: 'auth-resume', origin }), REFUSED, 'nobody could change rights');
 });
 
-test('an admin that can only show a certificate does not replace one with a password', async (t) => {
+test('a certificate-only admin does not count as a replacement for the last admin with a password', async (t) => {
   const cluster = await Cluster.start();
   const bare: Command = { ...user('bare', ''), token: certificateIdOf('bare'), password: null };
   await cluster.as('root', user('ann', 'x'), give('ann', 'root'), bare, give('bare', 'root'));
@@ -127,7 +127,7 @@ test('an admin that can only show a certificate does not replace one with a pass
   t.same(await cluster.as(login('x'), { type: 'token-revoke', origin, name: 'ann' }), DONE);
 });
 
-test('below the level he does, as for the members of that level', async (t) => {
+test('below the cluster version for roles, a certificate-only admin counts as a replacement, as on members of that version', async (t) => {
   const cluster = await Cluster.start(ROLES_LEVEL - 1);
   const rights = { admin: true, grants: [], endsMs: 0, rate: 0 };
   const bare: Command = {
@@ -142,7 +142,7 @@ test('below the level he does, as for the members of that level', async (t) => {
   t.match(await cluster.as('bare', { type: 'token-revoke', origin, name: 'bare' }), { type: 'error' });
 });
 
-test('only replicas add keys for logins, and the latest count', async (t) => {
+test('only replicas may add login keys, and only the most recent keys are kept', async (t) => {
   const cluster = await Cluster.start();
   t.match(await cluster.as('root', setKey('an admin')), FORBIDDEN, 'it would outlive his rights');
   t.match(await cluster.as(OWN_TOKEN, { type: 'login-key', origin, key: bytes('short') }), {
@@ -160,7 +160,7 @@ test('only replicas add keys for logins, and the latest count', async (t) => {
   await cluster.reload();
 });
 
-test('members of lower levels get nothing of this', async (t) => {
+test('roles, passwords and login keys are unavailable at lower cluster versions', async (t) => {
   const cluster = await Cluster.start(RANGES_LEVEL);
   const changes = [user('ann', 'x'), role('app'), setKey('k'), { type: 'auth-resume', origin }] as const;
   for (const change of changes)

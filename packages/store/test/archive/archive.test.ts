@@ -1,4 +1,7 @@
-/** Archives: what a folder can bring back, and that it is what the replicas had. */
+/**
+ * Point-in-time recovery: which states can be restored from an archive directory, and that they match what the replicas
+ * had.
+ */
 import type { Value } from '@kvd/paxos';
 import { type Command, encodeCommand } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
@@ -43,7 +46,7 @@ class Followed {
     this.folder = new ArchiveDirectory(path);
   }
 
-  /** Applies a batch that a leader with the ballot `counter`.1 proposed at this time. */
+  /** Applies a batch proposed at the given time by a leader with ballot `counter`.1. */
   async do(counter: number, wallMs: number, commands: readonly Command[], clusterMs = wallMs): Promise<void> {
     const ballot = { counter, replicaId: 1 };
     const encoded = commands.map((command) => encodeCommand(command));
@@ -56,7 +59,7 @@ class Followed {
     this.add({ type: 'entry', slot: this.state.appliedThrough, value });
   }
 
-  /** Notes the state in the log, as replicas do. */
+  /** Records the state hash in the log, as replicas do. */
   mark(stateHash = this.state.stateHash): void {
     const { appliedThrough: slot, revision } = this.state;
     this.add({ type: 'state', slot, revision, stateHash });
@@ -102,7 +105,7 @@ async function follow(t: Test): Promise<Followed> {
 const contentOf = async (state: KvState, revision = 0): Promise<string[]> =>
   (await scanAll(state, { revision })).map(({ key, value }) => `${text(key)}=${text(value)}`);
 
-test('every revision comes back, also one in the middle of a slot, and nothing of later commands', async (t) => {
+test('every revision can be restored, even in the middle of a slot, without effects of later commands', async (t) => {
   const followed = await follow(t);
   await followed.do(5, HOUR, [put('a', '1'), put('b', '1')]);
   await followed.base(HOUR);
@@ -124,7 +127,7 @@ test('every revision comes back, also one in the middle of a slot, and nothing o
   await newest.close();
 });
 
-test('a revision comes back although leases ended in its slot, each with a revision of its own', async (t) => {
+test('a revision can be restored when leases expired in its slot, each with its own revision', async (t) => {
   const followed = await follow(t);
   const origin = { session: 0, sequence: 0, lowestUnanswered: 0 };
   await followed.do(
@@ -153,7 +156,7 @@ test('a revision comes back although leases ended in its slot, each with a revis
   await back.close();
 });
 
-test('a batch whose leader was overtaken before the base does nothing after it', async (t) => {
+test('a batch from a leader that was superseded before the base backup has no effect after it', async (t) => {
   const followed = await follow(t);
   await followed.do(5, HOUR, [put('a', 'new')]);
   await followed.base(HOUR);
@@ -166,7 +169,7 @@ test('a batch whose leader was overtaken before the base does nothing after it',
   await back.close();
 });
 
-test('a time brings back what was done until then', async (t) => {
+test('restoring to a point in time includes all changes up to that time', async (t) => {
   const followed = await follow(t);
   await followed.do(5, HOUR, [put('a', '1')]);
   await followed.base(HOUR);
@@ -186,12 +189,12 @@ test('a time brings back what was done until then', async (t) => {
   await t.rejects(at(HOUR - 1), { message: /does not have/ });
 });
 
-test('a time is found although the clock of the leader was wrong for a while', async (t) => {
+test("a point in time is found even if the leader's clock was temporarily wrong", async (t) => {
   const followed = await follow(t);
   const minute = 60_000;
   await followed.do(5, HOUR, [put('a', '0')]);
   await followed.base(HOUR);
-  /** Each minute, the key gets its number. A part of the log has ten. */
+  /** Each minute, the key is set to the number of that minute. A log segment covers ten minutes. */
   const aheadMs = (i: number): number =>
     i === 15 ? HOUR : i === 25 ? -HOUR : i > 40 && i < 48 ? 5 * minute : 0;
   for (let i = 1; i < 60; i += 1) {
@@ -211,7 +214,8 @@ test('a time is found although the clock of the leader was wrong for a while', a
     await back.close();
   }
 
-  // For four hours there was no leader, or the clock was behind before. The archive was away, so it does not know.
+  // Either there was no leader for four hours, or the clock was behind until now. The archive was offline, so it cannot
+  // tell which.
   await followed.do(5, 6 * HOUR, [put('a', 'later')], 2 * HOUR);
   await followed.save(2 * HOUR);
   await followed.do(5, 6 * HOUR + minute, [put('a', 'last')], 2 * HOUR + minute);
@@ -235,7 +239,7 @@ test('a time is found although the clock of the leader was wrong for a while', a
   });
 });
 
-test('a state that is not what the replicas had is refused, and nothing is left of it', async (t) => {
+test("a restored state that differs from the replicas' state is rejected and leaves no files behind", async (t) => {
   const followed = await follow(t);
   await followed.base(HOUR);
   await followed.do(5, HOUR, [put('a', '1')]);
@@ -247,7 +251,7 @@ test('a state that is not what the replicas had is refused, and nothing is left 
   t.same(readdirSync(place), []);
 });
 
-test('a folder is locked for one writer', async (t) => {
+test('an archive directory is locked for a single writer', async (t) => {
   const path = scratch(t);
   const unlock = await lockArchive(path);
   await t.rejects(lockArchive(path), { message: /another process/ });
@@ -255,14 +259,14 @@ test('a folder is locked for one writer', async (t) => {
   await (await lockArchive(path))();
 });
 
-test('stretches: where the log has a gap, and which base a moment begins with', async (t) => {
+test('recoverable ranges are split at log gaps, and the right base backup is chosen for a recovery target', async (t) => {
   const file = { name: '', bytes: 1 };
   const part = (first: number, last: number, revision = last * 10) => {
     const times = { latestMs: last, completeMs: last * HOUR };
     return { ...file, ...times, first, last, revision };
   };
   const base = (slot: number) => ({ ...file, slot, revision: slot * 10, wallMs: slot * HOUR, version: '1' });
-  // The first part is without a base, and 5 to 9 was joined from two others that are still there.
+  // The first segment has no base backup. Segment 5 to 9 was merged from two others that still exist.
   const parts = [part(1, 2), part(4, 4), part(5, 6), part(5, 9), part(7, 9), part(20, 30, 0)];
   const stretches = recoveryWindowsOf([base(4), base(8), base(25)], parts);
   t.match(stretches, [
@@ -296,7 +300,7 @@ test('stretches: where the log has a gap, and which base a moment begins with', 
   t.equal(quiet[0]?.completeMs, 99 * HOUR, 'time goes on without new slots');
 });
 
-test('where a base is damaged, the one before it and the log bring the moment back', async (t) => {
+test('if a base backup is damaged, recovery uses the previous one and the log', async (t) => {
   const followed = await follow(t);
   await followed.do(5, HOUR, [put('a', '1')]);
   await followed.base(HOUR);
@@ -315,7 +319,7 @@ test('where a base is damaged, the one before it and the log bring the moment ba
   await back.close();
 });
 
-test('small parts in a row become one, and what is too old is forgotten', async (t) => {
+test('consecutive small segments are merged, and data past its retention is deleted', async (t) => {
   const followed = await follow(t);
   await followed.base(HOUR);
   for (let i = 1; i <= 70; i += 1) {
@@ -345,7 +349,7 @@ test('small parts in a row become one, and what is too old is forgotten', async 
   t.match(await folder.list(), { bases: { length: 1 } }, 'the present is never forgotten');
 });
 
-test('an entry that apply fails on is named, and every revision before its slot comes back', async (t) => {
+test('an entry that fails to apply is reported, and every revision before its slot can be restored', async (t) => {
   const followed = await follow(t);
   await followed.base(HOUR);
   await followed.do(5, HOUR + 1, [put('a', '1'), put('b', '1')]);

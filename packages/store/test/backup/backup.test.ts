@@ -1,4 +1,4 @@
-/** Backups: what they contain, what is refused, and what a new cluster made from one holds. */
+/** Backups: what they contain, which are rejected, and what a cluster restored from one holds. */
 import { levelOf } from '@kvd/paxos';
 import { LEVEL } from '@kvd/protocol';
 import fc from 'fast-check';
@@ -27,7 +27,7 @@ const ORIGIN = { version: '0.3.0+1234567', clusterId: CLUSTER, replicaId: 2, wal
 const VOTER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), address: '127.0.0.1:1' } as const;
 const FOUNDED = { clusterId: CLUSTER, alpha: 16, replaces: 0, members: [VOTER], acceptQuorum: 0 };
 
-/** Some values are stored apart; in a backup they are in their records. */
+/** Some values are stored out of line; in a backup they are inline in their records. */
 const OPTIONS = { cacheBytes: 1024 * 1024, apartBytes: 8, spanRevisions: 8, versions: 'spans' } as const;
 
 /** A configuration, keys with a history, a session, an idempotency key, a lease. */
@@ -62,7 +62,7 @@ async function* inPieces(bytes: Buffer, size: number): AsyncGenerator<Buffer> {
   for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size);
 }
 
-/** Why the backup is refused; null if it is not. */
+/** Returns the error with which the backup is rejected, or null if it is valid. */
 function refusalOf(bytes: Buffer): BackupError | null {
   const decoder = new BackupDecoder();
   try {
@@ -74,7 +74,7 @@ function refusalOf(bytes: Buffer): BackupError | null {
   }
 }
 
-test('a backup names its origin, and is complete in whatever pieces it arrives', async (t) => {
+test('a backup records its origin, and decodes completely with any chunk size', async (t) => {
   const state = await lived();
   const parts = await partsOf(state);
   t.ok(parts.length > 4, `${parts.length} parts`);
@@ -97,7 +97,7 @@ test('a backup names its origin, and is complete in whatever pieces it arrives',
   }
 });
 
-test('a backup shows one state, whatever is written while it is read', async (t) => {
+test('a backup is a consistent snapshot despite concurrent writes', async (t) => {
   const state = await lived();
   const snapshot = await call<StateSnapshot | null>((done) => state.openDurable('present', done));
   const writer = new BackupWriter(snapshot as StateSnapshot, ORIGIN);
@@ -115,7 +115,7 @@ test('a backup shows one state, whatever is written while it is read', async (t)
   t.ok(state.revision > before.revision + 3);
 });
 
-test('a backup holds what is on disk, and flushes nothing', async (t) => {
+test('a backup contains the durable state and does not trigger a flush', async (t) => {
   const state = await lived();
   const { durableThrough, revision } = state;
   await run(state, [put('in memory', '1')]);
@@ -125,7 +125,7 @@ test('a backup holds what is on disk, and flushes nothing', async (t) => {
   t.equal(state.durableThrough, durableThrough);
 });
 
-test('a backup that is cut short at any byte is refused, and so is one with bytes after its end', async (t) => {
+test('a backup that is truncated at any byte, or has trailing bytes, is rejected', async (t) => {
   const bytes = Buffer.concat(await partsOf(await lived()));
   for (let length = 0; length < bytes.length; length += 1) {
     if (refusalOf(bytes.subarray(0, length)) === null) t.fail(`cut at ${length} of ${bytes.length}`);
@@ -172,7 +172,7 @@ test('a backup with missing, repeated, reordered or foreign blocks is refused', 
   }
 });
 
-test('a damaged backup, one of a later format and a file that is no backup are told apart', async (t) => {
+test('a file that is not a backup is distinguished from a backup in a newer format', async (t) => {
   t.match(refusalOf(Buffer.from('{"key":"a","value":"1"}\n')), { kind: 'no-backup' });
   t.match(refusalOf(Buffer.alloc(0)), { kind: 'no-backup' });
   const later = (...header: number[]): Buffer =>
@@ -184,7 +184,7 @@ test('a damaged backup, one of a later format and a file that is no backup are t
   });
 });
 
-test('only a cluster that older releases do not know makes backups of format 2, which name their version', async (t) => {
+test('backup format 2, which records the release, is used only at cluster versions that older releases do not support', async (t) => {
   const formats = [];
   for (const level of [4, 5]) {
     const state = createMemoryState();
@@ -194,7 +194,7 @@ test('only a cluster that older releases do not know makes backups of format 2, 
     const parts = await partsOf(state);
     const { header } = await checkBackup(inPieces(Buffer.concat(parts), 1000));
     t.equal(levelOf(header.head.configurations[0]?.configuration), level);
-    // Behind the magic and the head of the block comes an array, and its first value.
+    // The magic and the block header are followed by an array; this reads its first element.
     formats.push([parts[0]?.[BACKUP_MAGIC.length + BLOCK_HEADER_BYTES + 1], header.version]);
   }
   t.same(formats, [
@@ -237,7 +237,7 @@ test('a restored cluster has the content of the backup, a new id, and higher slo
   }
 });
 
-test('a backup that is cut short or altered anywhere makes no cluster', async (t) => {
+test('restoring a truncated or corrupted backup creates no cluster', async (t) => {
   const bytes = Buffer.concat(await partsOf(await lived()));
   const request = {
     clusterId: NEW_CLUSTER,
@@ -254,7 +254,7 @@ test('a backup that is cut short or altered anywhere makes no cluster', async (t
   }
 });
 
-test('a backup that an early version took is still read', async (t) => {
+test('a backup taken by an early release is still readable', async (t) => {
   const bytes = readFileSync(new URL('../fixtures/format-1.backup', import.meta.url));
   const { header, records } = await checkBackup(inPieces(bytes, 100));
   t.match(header, { clusterId: CLUSTER, replicaId: 2, head: { revision: 7, keys: 5 } });

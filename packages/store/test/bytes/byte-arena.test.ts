@@ -1,7 +1,4 @@
-/**
- * Bytes in an arena stay as they were added, whatever their sizes, also after it was cleared and filled
- * again.
- */
+/** A byte arena preserves the bytes added to it, whatever their sizes, including after it is cleared and refilled. */
 import { test } from 'tap';
 import { ByteArena } from '../../src/bytes/byte-arena.js';
 
@@ -24,9 +21,9 @@ test('everything that was added can be read, round after round', async (t) => {
   }
 });
 
-test('memory is used again after a clear', async (t) => {
+test('memory is reused after a clear', async (t) => {
   const arena = new ByteArena();
-  // One arena for all rounds, because memory that is not yet collected would be counted too.
+  // All rounds use one arena, because memory that has not been garbage collected yet would be counted too.
   const record = Buffer.alloc(141);
   const fill = (): void => {
     for (let i = 0; i < 10_000; i += 1) arena.add(record);

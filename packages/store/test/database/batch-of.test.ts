@@ -1,4 +1,4 @@
-/** Batches that are made over several turns, on LevelDB and in memory. */
+/** Write batches that are built over several event loop iterations, on LevelDB and in memory. */
 import { test } from 'tap';
 import { MemoryContent, MemoryStore } from '../../src/database/memory-store.js';
 import type { OrderedStore, StoreOp } from '../../src/database/ordered-store.js';
@@ -39,7 +39,7 @@ for (const [name, open] of [
     (path: string): Promise<OrderedStore> => openStateStore(path, { createIfMissing: true, mayCreate: true }),
   ],
 ] as const) {
-  test(`${name}: all pages are written as one batch, after the last one was made`, async (t) => {
+  test(`${name}: all pages are written as one batch, after the last one is built`, async (t) => {
     const store = await open(scratch(t));
     const before: number[] = [];
     await call<void>((done) =>
@@ -53,7 +53,7 @@ for (const [name, open] of [
     await call<void>((done) => store.close(done));
   });
 
-  test(`${name}: nothing is written if making a page fails`, async (t) => {
+  test(`${name}: nothing is written if building a page fails`, async (t) => {
     const store = await open(scratch(t));
     const failing = pages((i) => {
       if (i === PAGES - 1) throw new Error('no page');
@@ -69,7 +69,7 @@ for (const [name, open] of [
   });
 }
 
-test('LevelDB: other work gets a turn while a batch is made', async (t) => {
+test('LevelDB: building a batch yields to the event loop', async (t) => {
   const store = await LevelStore.open(scratch(t), levelOptions);
   let [made, turnsOfOthers] = [0, 0];
   const other = (): void => {

@@ -1,10 +1,10 @@
-/** Several readers as one: order, ends, failures. */
+/** Merging several range readers into one: ordering, end of data, and failures. */
 import { test } from 'tap';
 import { MergedReader } from '../../src/database/merged-reader.js';
 import { countPairs, type Pair, type RangeReader } from '../../src/database/ordered-store.js';
 import { call, randomFrom } from '../helpers.js';
 
-/** Gives at most `pageMax` keys at a time, and fails after `failsAfter` keys. */
+/** Returns at most `pageMax` keys at a time, and fails after `failsAfter` keys. */
 class ListReader implements RangeReader {
   closed = false;
 
@@ -44,7 +44,7 @@ async function readAll(reader: RangeReader, pairsMax: number): Promise<string[]>
   }
 }
 
-test('every pair of every reader comes once and in order, in both directions, with pages of any size', async (t) => {
+test('every pair of every reader is returned once and in order, in both directions, with any page size', async (t) => {
   const random = randomFrom(7);
   for (let round = 0; round < 60; round += 1) {
     const lists = Array.from({ length: 1 + Math.floor(random() * 5) }, () =>
@@ -61,7 +61,7 @@ test('every pair of every reader comes once and in order, in both directions, wi
   }
 });
 
-test('an error of one reader is an error of all', async (t) => {
+test('an error in one reader fails the merged reader', async (t) => {
   const merged = new MergedReader(
     [new ListReader(['a', 'b']), new ListReader(['c', 'd', 'e'], 3, 1)],
     keyOf,

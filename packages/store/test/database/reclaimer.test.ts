@@ -1,4 +1,4 @@
-/** Room is reclaimed in pieces, and only where that is worthwhile. */
+/** Disk space is reclaimed incrementally, and only where compaction is worthwhile. */
 import type { Done } from '@kvd/replica';
 import { test } from 'tap';
 import { numberKey } from '../../src/bytes/bytes.js';
@@ -11,7 +11,7 @@ const KEYS = 300;
 const keyOf = (number: number): Buffer => numberKey('e', number);
 const ALL_KEYS = Array.from({ length: KEYS }, (_, i) => keyOf(i));
 
-/** Some hundred keys of `bytesPerKey` bytes each. Remembers what was compacted. */
+/** A store with a few hundred keys of `bytesEach` bytes each. Records the ranges that were compacted. */
 class Heavy extends MemoryStore {
   readonly compacted: KeyRange[] = [];
   onCompact = (): void => {};
@@ -38,7 +38,7 @@ class Heavy extends MemoryStore {
 const reclaim = (reclaimer: Reclaimer, range: KeyRange, isWorthIt = (_bytes: number): boolean => true) =>
   new Promise<number | null>((resolve) => reclaimer.reclaim(range, isWorthIt, resolve));
 
-test('a large range is compacted in pieces, completely and in order', async (t) => {
+test('a large range is compacted in chunks, completely and in order', async (t) => {
   for (const [bytesEach, keys] of [
     [10, 200],
     [MIB / 2, 200],
@@ -66,7 +66,7 @@ test('a large range is compacted in pieces, completely and in order', async (t) 
   }
 });
 
-test('after a stop at most one more piece is compacted', async (t) => {
+test('after stop(), at most one more chunk is compacted', async (t) => {
   const store = new Heavy(MIB);
   const reclaimer = new Reclaimer(store);
   store.onCompact = () => {
@@ -83,7 +83,7 @@ test('after a stop at most one more piece is compacted', async (t) => {
   t.same(store.compacted[3]?.gte, keyOf(0));
 });
 
-test('it asks whether a compaction is worthwhile, and does one at a time', async (t) => {
+test('the reclaimer checks whether a compaction is worthwhile, and runs one at a time', async (t) => {
   const store = new Heavy(MIB);
   const reclaimer = new Reclaimer(store);
   const range = { gte: keyOf(0), lt: keyOf(10) };

@@ -1,6 +1,6 @@
 /**
- * Data directories on a real file system: formatted, opened again, refused, and damaged in every way that a
- * start must notice.
+ * Data directories on a real file system: formatting, reopening, rejection, and every kind of corruption that startup
+ * must detect.
  */
 import type { RecoveredLog } from '@kvd/paxos';
 import { type Command, type Entry, LEVEL } from '@kvd/protocol';
@@ -77,8 +77,8 @@ interface Used {
 let template: Used | null = null;
 
 /**
- * A copy of a closed directory with 40 slots accepted, 30 of them chosen and applied, and the first 5
- * removed.
+ * A copy of a closed directory with 40 accepted slots, of which 30 are chosen and applied and the first 5 are
+ * truncated.
  */
 async function used(owner: Test): Promise<Used> {
   if (template === null) {
@@ -108,14 +108,14 @@ async function fill({ log, state }: OpenedDirectory): Promise<void> {
 const SMALL_PUTS = 6;
 
 /**
- * Puts of small values, which stay in their records. Together they fill more than a block of LevelDB's log
- * file.
+ * Puts of small values, which are stored inline in their records. Together they fill more than one block of LevelDB's
+ * log file.
  */
 function smallPuts(slot: number): Command[] {
   return Array.from({ length: SMALL_PUTS }, (_, i) => put(`key ${slot}`, `${i} ${'v'.repeat(400)}`));
 }
 
-/** A value large enough to be stored apart. Together these also fill more than a block. */
+/** A value large enough to be stored out of line. Together these also fill more than one block. */
 function valueOf(slot: number): string {
   return `${slot} ${'v'.repeat(4000)}`;
 }
@@ -148,7 +148,7 @@ async function refused(promise: Promise<OpenedDirectory>): Promise<DirectoryErro
   throw new Error('the directory was opened');
 }
 
-test('a directory that does not exist is formatted and may found a cluster', async (t) => {
+test('a nonexistent directory is formatted and may bootstrap a cluster', async (t) => {
   const path = join(scratch(t), 'a', 'b');
   const opened = await openDirectory(path, REQUEST);
   t.match(opened, { isNew: true, mayFound: true, setAside: [], clusterId: '', foundingList: FOUNDING });
@@ -165,7 +165,7 @@ test('a directory that does not exist is formatted and may found a cluster', asy
   await again.close();
 });
 
-test('only its owner can read a new directory, and one in use keeps its rights', async (t) => {
+test('a new directory is readable only by its owner, and one already in use keeps its file permissions', async (t) => {
   const rightsOf = (path: string): string => (statSync(path).mode & 0o777).toString(8);
   const place = scratch(t);
   const create = async (name: string, mode?: number): Promise<string> => {
@@ -191,7 +191,7 @@ test('only its owner can read a new directory, and one in use keeps its rights',
   t.equal(rightsOf(await create('parent/made-by-kvd')), '755', 'somebody has opened it');
 });
 
-test('promises, accepted, chosen and applied slots are there after a restart', async (t) => {
+test('promises and accepted, chosen and applied slots survive a restart', async (t) => {
   const { path, incarnation } = await used(t);
   const opened = await openDirectory(path, REQUEST);
   const { log, state, identity, setAside } = opened;
@@ -218,7 +218,7 @@ test('a directory in use is refused', async (t) => {
   await opened.close();
   t.notOk(existsSync(join(path, 'set-aside')));
 
-  // Another process opens it. When that ends, the directory is free again.
+  // Another process opens the directory. When that process exits, the lock is released.
   const script =
     "import('level').then(({ Level }) => new Level(process.argv[1]).open()).then(() => console.log('open'))";
   const other = spawn(process.execPath, ['-e', `${script}; setInterval(() => {}, 1000)`, join(path, 'log')], {
@@ -232,7 +232,7 @@ test('a directory in use is refused', async (t) => {
   await (await openDirectory(path, REQUEST)).close();
 });
 
-test('a directory of a format that was never released is refused and left alone', async (t) => {
+test('a directory in a format that was never released is refused and left unchanged', async (t) => {
   const { path } = await used(t);
   const file = join(path, 'identity.json');
   const present = readFileSync(file, 'utf8');
@@ -253,8 +253,8 @@ test('a directory of a format that was never released is refused and left alone'
 });
 
 /**
- * Makes an older directory, as release 0.1.0 relabelled them: its values are among the records of the
- * state.
+ * Converts the directory to the older layout, as relabeled by release 0.1.0: values are stored in the state database
+ * along with the records.
  */
 async function toOlderDirectory(path: string): Promise<void> {
   const open = (part: 'state' | 'values'): Promise<LevelStore> =>
@@ -267,7 +267,7 @@ async function toOlderDirectory(path: string): Promise<void> {
   rmSync(join(path, 'values'), { recursive: true });
 }
 
-test('an older state with values among its records is used on, and those values go with the compaction', async (t) => {
+test('an older state that stores values in the state database remains usable, and compaction removes those values', async (t) => {
   const { path } = await used(t);
   await toOlderDirectory(path);
   const opened = await openDirectory(path, REQUEST);
@@ -309,14 +309,14 @@ test('an older state with values among its records is used on, and those values 
 });
 
 /**
- * Makes the databases look as if an earlier release had written them, which did not keep LevelDB from
- * bringing back deleted values.
+ * Makes the databases look as if they were written by an earlier release, which did not prevent LevelDB from
+ * resurrecting deleted values.
  */
 function toEarlierRelease(path: string): void {
   for (const part of ['log', 'state', 'values']) rmSync(join(path, part, 'IN-ORDER'));
 }
 
-test('a deletion that an earlier release undid is found at the first start', async (t) => {
+test('a deleted key that was resurrected under an earlier release is detected at the first start', async (t) => {
   const { path } = await used(t);
   const readState = async <T>(task: (store: LevelStore) => Promise<T>): Promise<T> => {
     const store = await LevelStore.open(join(path, 'state'), levelOptions('state'));
@@ -334,7 +334,7 @@ test('a deletion that an earlier release undid is found at the first start', asy
   await flush(kept(opened.state));
   await opened.close();
   await readState((store) => call<void>((done) => store.batch([{ key, value }], done)));
-  // Makes the state too large to be read record by record at every start.
+  // Makes the state too large to be verified record by record at every start.
   const ballast = join(path, 'state', 'ballast');
   writeFileSync(ballast, '');
   truncateSync(ballast, 17 * 1024 * 1024);
@@ -354,7 +354,7 @@ test('a deletion that an earlier release undid is found at the first start', asy
   t.ok(existsSync(join(path, 'state', 'IN-ORDER')));
 });
 
-test('the directory of another replica, another founding or a newer format is refused and left alone', async (t) => {
+test('a directory of another replica, with other founding members, or in a newer format is refused and left unchanged', async (t) => {
   const { path } = await used(t);
   const before = readFileSync(join(path, 'identity.json'), 'utf8');
   const foreign = await refused(openDirectory(path, { replicaId: 2, founding: FOUNDING }));
@@ -407,7 +407,7 @@ test('the directory of another replica, another founding or a newer format is re
   t.equal(empty.kind, 'founding-missing');
 });
 
-test('a directory that joins a cluster founds none, whatever list is given later', async (t) => {
+test('a directory created to join a cluster never bootstraps one, whatever founding list is given later', async (t) => {
   const path = join(scratch(t), 'joined');
   const opened = await openDirectory(path, { replicaId: 4, founding: '' });
   t.match(opened, { isNew: true, mayFound: false, foundingList: '' });
@@ -435,7 +435,7 @@ test('a directory that joins a cluster founds none, whatever list is given later
   await lost.close();
 });
 
-test('the role of a founding member is part of the founding, its address is not', async (t) => {
+test('the founding list check compares member roles but ignores addresses', async (t) => {
   const path = join(scratch(t), 'd');
   const founding = '1=a:1,2=b:2,3=c:3/witness';
   await (await openDirectory(path, { replicaId: 1, founding })).close();
@@ -502,7 +502,7 @@ const LOG_DAMAGES: Record<string, (path: string) => void> = {
 };
 
 for (const [name, damage] of Object.entries(LOG_DAMAGES)) {
-  test(`${name}: everything is set aside, and the new directory never founds a cluster`, async (t) => {
+  test(`${name}: everything is quarantined, and the new directory never bootstraps a cluster`, async (t) => {
     const { path, incarnation } = await used(t);
     damage(path);
     const opened = await openDirectory(path, REQUEST);
@@ -526,7 +526,7 @@ for (const [name, damage] of Object.entries(LOG_DAMAGES)) {
   });
 }
 
-test('a replica whose set-aside folder was removed still knows that it lost its log', async (t) => {
+test('a replica remembers that it lost its log even after the quarantine directory (set-aside) is removed', async (t) => {
   const { path } = await used(t);
   rmSync(join(path, 'log'), { recursive: true });
   await (await openDirectory(path, REQUEST)).close();
@@ -536,9 +536,9 @@ test('a replica whose set-aside folder was removed still knows that it lost its 
   await tidied.close();
 });
 
-test('a bit flipped in a table of the log is noticed, unless nothing reads it any more', async (t) => {
+test('a flipped bit in a table file of the log is detected, unless it is in data that is no longer read', async (t) => {
   const { path, incarnation } = await used(t);
-  // The first opening writes the write-ahead file out as a table.
+  // The first open writes LevelDB's WAL file out as a table.
   const before = await openDirectory(path, REQUEST);
   const { recovered } = before.log;
   await before.close();
@@ -606,17 +606,17 @@ for (const [name, damage] of Object.entries(STATE_DAMAGES)) {
 }
 
 for (const size of ['small', 'large'] as const) {
-  test(`a bit flipped in a table of a ${size} state is noticed before it serves`, async (t) => {
+  test(`a flipped bit in a table file of a ${size} state is detected before the state serves requests`, async (t) => {
     const { path } = await used(t);
     const filled = await openDirectory(path, REQUEST);
-    // More than a start reads record by record.
+    // More data than startup verifies record by record.
     for (let i = 0; size === 'large' && i < 45; i += 1) {
       const puts = Array.from({ length: 1000 }, (_, k) => put(`${i} ${k}`, randomBytes(200).toString('hex')));
       await run(filled.state, puts);
       await flush(filled.state);
     }
     await filled.close();
-    // An opening writes the write-ahead files out as tables.
+    // Opening the directory writes LevelDB's WAL files out as tables.
     const whole = await openDirectory(path, REQUEST);
     t.strictSame(whole.setAside, []);
     await whole.close();
@@ -633,7 +633,7 @@ for (const size of ['small', 'large'] as const) {
   });
 }
 
-test('a condemned state is dropped at the next start, once', async (t) => {
+test('a state marked as corrupt is dropped once, at the next start', async (t) => {
   const { path, incarnation } = await used(t);
   const opened = await openDirectory(path, REQUEST);
   opened.condemnState("its hash is not the majority's");
@@ -691,7 +691,7 @@ test('a damaged state is not dropped if nothing can rebuild it', async (t) => {
   }
 });
 
-test('a folder with other content is refused and left alone', async (t) => {
+test('a directory with unrelated content is refused and left unchanged', async (t) => {
   for (const folders of [['log', 'state'], ['log'], ['photos'], ['log', 'photos']]) {
     const path = scratch(t);
     for (const folder of folders) {
@@ -712,9 +712,9 @@ test('a folder with other content is refused and left alone', async (t) => {
   await opened.close();
 });
 
-test('an interrupted formatting starts over', async (t) => {
+test('interrupted formatting starts over', async (t) => {
   const { path } = await used(t);
-  // As after a crash before the identity file was written.
+  // Simulates a crash before the identity file was written.
   rmSync(join(path, 'identity.json'));
   writeFileSync(join(path, 'formatting'), '');
   const opened = await openDirectory(path, REQUEST);
@@ -724,7 +724,7 @@ test('an interrupted formatting starts over', async (t) => {
   await opened.close();
 });
 
-test('the log of another directory is noticed', async (t) => {
+test('a log copied from another data directory is detected', async (t) => {
   const mine = await used(t);
   const other = join(scratch(t), 'other');
   const stranger = await openDirectory(other, REQUEST);
@@ -782,7 +782,7 @@ test('a log is verified by a child process after a failed write, and can be writ
   await call<void>((done) => log.close(done));
 });
 
-test('a verification that runs out of memory does not mean damage', async (t) => {
+test('running out of memory during verification is not treated as corruption', async (t) => {
   const { path } = await used(t);
   const stopping = new AbortController();
   const waits: (string | null)[] = [];
@@ -797,7 +797,7 @@ test('a verification that runs out of memory does not mean damage', async (t) =>
   t.match(waits, [/ended early \(.*out of memory/]);
 });
 
-test('the reserve is given back and taken again', async (t) => {
+test('the disk space reserve can be released and allocated again', async (t) => {
   const { path } = await used(t);
   const opened = await openDirectory(path, REQUEST);
   t.ok(existsSync(join(path, 'reserve')));
@@ -814,7 +814,7 @@ test('the reserve is given back and taken again', async (t) => {
   await opened.close();
 });
 
-/** Opens the directory with a disk that throws instead of doing `method`, after `times` successful calls. */
+/** Opens the directory with a disk on which `method` throws after `times` successful calls. */
 async function crashAt(
   path: string,
   request: DirectoryRequest,
@@ -840,7 +840,7 @@ async function crashAt(
   );
 }
 
-test('a crash while a directory is set aside and formatted again keeps its owner and cluster', async (t) => {
+test('a crash while a directory is quarantined and reformatted preserves its replica identity and cluster id', async (t) => {
   const asWritten = { replicaId: 1, founding: null };
   for (const method of ['writeText', 'openLog', 'createSide', 'setReserve'] as const) {
     const path = join(scratch(t), 'data');
@@ -848,7 +848,7 @@ test('a crash while a directory is set aside and formatted again keeps its owner
     first.setClusterId(CLUSTER);
     first.condemnLog('it forgot a promise');
     await first.close();
-    // At createSide and setReserve the log is already open, and only the end of a process would unlock it.
+    // At createSide and setReserve the log is already open, and only a process exit would unlock it.
     if (method === 'writeText' || method === 'openLog') await crashAt(path, asWritten, method);
     else await crashInChild(path, method);
     const opened = await openDirectory(path, asWritten);
@@ -863,14 +863,13 @@ test('a crash while a directory is set aside and formatted again keeps its owner
   }
 });
 
-test('a crash while a state is dropped keeps the dropped state', async (t) => {
+test('a crash while a state is being dropped preserves the copy of the dropped state', async (t) => {
   for (const method of ['writeText', 'openState'] as const) {
     const { path } = await used(t);
     const opened = await openDirectory(path, REQUEST);
     opened.condemnState("its hash is not the majority's");
     await opened.close();
-    // The start crashes once before it has written anything, and once after it dropped the state and before
-    // it made a new one.
+    // Startup crashes once before it has written anything, and once between dropping the state and creating a new one.
     await crashAt(path, REQUEST, method);
     for (let start = 0; start < 2; start += 1) {
       const again = await openDirectory(path, REQUEST);
@@ -882,7 +881,7 @@ test('a crash while a state is dropped keeps the dropped state', async (t) => {
   }
 });
 
-/** Number of keys in a state that nobody has open. */
+/** The number of keys in a state database that is not open. */
 async function keysOf(path: string): Promise<number> {
   const store = await LevelStore.open(path, levelOptions('state'));
   const loaded = await call<LoadedState | null>((done) => loadState(store, done));
@@ -890,7 +889,7 @@ async function keysOf(path: string): Promise<number> {
   return loaded?.head.keys ?? 0;
 }
 
-/** Crashes a process of its own, because LevelDB's lock ends with the process. */
+/** Crashes a child process, because LevelDB's lock is released only when the process exits. */
 async function crashInChild(path: string, method: keyof FileDisk): Promise<void> {
   const store = new URL('../../dist/', import.meta.url).href;
   const script = `

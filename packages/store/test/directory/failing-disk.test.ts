@@ -1,6 +1,6 @@
 /**
- * Real LevelDBs on a file system that refuses writes for a while. prlimit sets and lifts a limit on the size
- * of files, so writes fail in the middle, as on a full disk.
+ * Real LevelDB databases on a file system that temporarily rejects writes. prlimit sets and lifts a file size limit, so
+ * writes fail partway through, as on a full disk.
  */
 import { spawnSync } from 'node:child_process';
 import { appendFileSync, existsSync, renameSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -17,15 +17,15 @@ const REQUEST = { replicaId: 1, founding: FOUNDING };
 const skip = spawnSync('prlimit', ['--version']).error === undefined ? false : 'there is no prlimit';
 const DIST = new URL('../../dist/', import.meta.url).href;
 
-/** Runs a module in a process with a limit on the size of files. */
+/** Runs a module in a process with a file size limit. */
 function limited(limit: string, script: string) {
-  // Node.js ignores the signal that comes with the refusal, but what tap loads into every process would end
-  // at it.
+  // Node.js ignores the signal that accompanies the rejected write, but the code that tap loads into every process
+  // would exit on it.
   const node = ['env', '-u', 'NODE_OPTIONS', process.execPath, '--input-type=module', '-e', script];
   return spawnSync('prlimit', [`--fsize=${limit}`, ...node], { encoding: 'utf8' });
 }
 
-test('a successful write is on disk, whatever failed before it', { skip }, async (t) => {
+test('a write reported as successful is on disk, even if earlier writes failed', { skip }, async (t) => {
   const path = join(scratch(t), 'db');
   const script = `
     import { execFileSync } from 'node:child_process';
@@ -63,7 +63,7 @@ test('a successful write is on disk, whatever failed before it', { skip }, async
   await new Promise<void>((resolve) => store.close(() => resolve()));
 });
 
-test('a log is not set aside because the disk refuses to write', { skip }, async (t) => {
+test('the log is not quarantined when the disk rejects writes', { skip }, async (t) => {
   const path = join(scratch(t), 'data');
   const first = await openDirectory(path, REQUEST);
   await first.close();
@@ -81,10 +81,10 @@ test('a log is not set aside because the disk refuses to write', { skip }, async
   await again.close();
 });
 
-test('a missing file is damage, not a failure of the disk', async (t) => {
+test('a missing file is treated as corruption, not as a disk failure', async (t) => {
   for (const spoil of [
     (log: string) => appendFileSync(join(log, 'CURRENT'), 'x'),
-    // LevelDB cuts its messages at a zero byte.
+    // LevelDB truncates its error messages at a zero byte.
     (log: string) => writeFileSync(join(log, 'CURRENT'), 'MANIFEST-\0\n'),
     (log: string) => writeFileSync(join(log, 'CURRENT'), `MANIFEST-${'9'.repeat(300)}\n`),
   ]) {
@@ -98,7 +98,7 @@ test('a missing file is damage, not a failure of the disk', async (t) => {
   }
 });
 
-test('a log is not set aside because the side file cannot be opened', async (t) => {
+test('the log is not quarantined when the side file cannot be opened', async (t) => {
   const path = join(scratch(t), 'data');
   const first = await openDirectory(path, REQUEST);
   await first.close();
@@ -112,7 +112,7 @@ test('a log is not set aside because the side file cannot be opened', async (t) 
   await again.close();
 });
 
-test('a start on a full disk uses the room of the reserve', async (t) => {
+test('startup on a full disk frees the reserved space', async (t) => {
   const path = join(scratch(t), 'data');
   await (await openDirectory(path, REQUEST)).close();
   const reserve = join(path, 'reserve');

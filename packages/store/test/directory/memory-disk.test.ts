@@ -1,5 +1,6 @@
 /**
- * A whole data directory in memory, damaged as a simulator does it, and opened with the code for real ones.
+ * A complete in-memory data directory, corrupted the way a simulator does it and opened with the same code as a real
+ * one.
  */
 import { test } from 'tap';
 import {
@@ -12,7 +13,7 @@ import { BALLOT, call, entry, FOUNDING, flush, persist, put, run, text } from '.
 
 const REQUEST: DirectoryRequest = { replicaId: 1, founding: FOUNDING };
 
-/** Opens the disk. Incarnations are numbered, so that they can be told apart. */
+/** Returns a function that opens the disk. Incarnations are numbered so that they can be distinguished. */
 function opener(disk: MemoryDisk): (request?: Partial<DirectoryRequest>) => Promise<OpenedDirectory> {
   let incarnations = 0;
   const newIncarnation = (): string => {
@@ -32,7 +33,7 @@ async function fill({ log, state }: OpenedDirectory): Promise<void> {
   await flush(state);
 }
 
-test('a crash loses what was not synced, and nothing else', async (t) => {
+test('a crash loses only what was not synced', async (t) => {
   const disk = new MemoryDisk();
   const open = opener(disk);
   const first = await open();
@@ -54,7 +55,7 @@ test('a crash loses what was not synced, and nothing else', async (t) => {
   t.same(second.setAside, []);
 });
 
-test('an open disk is locked, and a wiped one is new', async (t) => {
+test('an open disk is locked, and a wiped disk opens as new', async (t) => {
   const disk = new MemoryDisk();
   const open = opener(disk);
   const first = await open();
@@ -68,7 +69,7 @@ test('an open disk is locked, and a wiped one is new', async (t) => {
   t.not(third.identity.incarnation, second.identity.incarnation);
 });
 
-test('a damaged log or side file costs the vote, a lost state does not', async (t) => {
+test('a replica loses its vote if its log or side file is corrupt, but not if its state is lost', async (t) => {
   const damages: Record<string, (disk: MemoryDisk) => void> = {
     'a sync that lied': (disk) => disk.log?.loseTail(1),
     'a flipped bit': (disk) => disk.log?.corrupt(disk.log.keys()[4] ?? Buffer.of(), 20),
@@ -100,7 +101,7 @@ test('a damaged log or side file costs the vote, a lost state does not', async (
   t.equal(second.log.recovered.chosenThrough, 9);
 });
 
-test('damage during an opening has the same effect as before it', async (t) => {
+test('corruption while the directory is being opened has the same effect as earlier corruption', async (t) => {
   let late = 0;
   for (const part of ['log', 'state'] as const) {
     for (let at = 0, reads = Number.POSITIVE_INFINITY; at < reads; at += 1) {

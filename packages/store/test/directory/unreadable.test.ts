@@ -1,4 +1,4 @@
-/** Data directories on a disk that cannot read some of their pages, or that does not answer. */
+/** Data directories on a disk that has unreadable pages (bad sectors) or is unresponsive. */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import {
@@ -32,7 +32,7 @@ interface Used {
 
 let template: Used | null = null;
 
-/** A directory with ten slots. Its databases have both tables and write-ahead files. */
+/** A directory with ten slots. Its databases have both table files and WAL files. */
 async function used(owner: Test): Promise<Used> {
   template ??= await fill(join(scratch(t), 'data'), 2);
   const path = join(scratch(owner), 'data');
@@ -40,7 +40,7 @@ async function used(owner: Test): Promise<Used> {
   return { path, incarnation: template.incarnation };
 }
 
-/** Each opening writes what the one before left in the write-ahead files out as tables. */
+/** Each open writes the WAL files left by the previous one out as tables. */
 async function fill(path: string, openings: number): Promise<Used> {
   let incarnation = '';
   for (let firstSlot = 1; firstSlot <= 5 * openings; firstSlot += 5) {
@@ -60,7 +60,7 @@ async function fill(path: string, openings: number): Promise<Used> {
   return { path, incarnation };
 }
 
-/** The largest file of a folder whose name matches. */
+/** The largest file in a directory whose name matches. */
 function fileOf(folder: string, pattern: RegExp): string {
   const [largest] = readdirSync(folder)
     .filter((name) => pattern.test(name))
@@ -71,8 +71,8 @@ function fileOf(folder: string, pattern: RegExp): string {
 }
 
 /**
- * Opens a directory in a process that meets the bad sectors, and returns what came of it. `onWait` is what this process
- * does when it has to wait.
+ * Opens a directory in a child process that sees the bad sectors, and returns the outcome. `onWait` is the code that
+ * the child runs when it has to wait.
  */
 function openThere(path: string, bad: BadSectors, onWait = ''): Record<string, unknown> {
   const script = `
@@ -97,7 +97,7 @@ function openThere(path: string, bad: BadSectors, onWait = ''): Record<string, u
   return inChild(bad, script);
 }
 
-/** Runs a module in such a process and returns what it prints. */
+/** Runs a module in a child process that sees the bad sectors, and returns its output. */
 function inChild(bad: BadSectors, script: string): Record<string, unknown> {
   const { NODE_OPTIONS: _, ...env } = process.env;
   const child = spawnSync(process.execPath, ['--input-type=module', '-e', script], {
@@ -143,7 +143,7 @@ const OF_THE_LOG: Readonly<Record<string, (path: string) => string>> = {
 };
 
 for (const [name, file] of Object.entries(OF_THE_LOG)) {
-  test(`${name} cannot be read: promises may be lost, so everything is set aside`, { skip }, async (t) => {
+  test(`${name} cannot be read: promises may be lost, so everything is quarantined`, { skip }, async (t) => {
     const { path, incarnation } = await used(t);
     const bad = new BadSectors(t);
     const spoilt = file(path);
@@ -160,10 +160,10 @@ for (const [name, file] of Object.entries(OF_THE_LOG)) {
   });
 }
 
-test('a file that does not answer is waited for', { skip: process.platform === 'win32' }, async (t) => {
+test('startup waits for a file whose read hangs', { skip: process.platform === 'win32' }, async (t) => {
   const { path, incarnation } = await used(t);
   for (const file of [fileOf(join(path, 'log'), /\.log$/), join(path, 'identity.json')]) {
-    // Reading a pipe waits until somebody writes to it.
+    // A read from a pipe blocks until another process writes to it.
     const pipe = join(scratch(t), 'pipe');
     execFileSync('mkfifo', [pipe]);
     renameSync(file, `${file}.kept`);
@@ -176,7 +176,7 @@ test('a file that does not answer is waited for', { skip: process.platform === '
   }
 });
 
-/** Resolves when a process reads the pipe. Its read ends then, and finds nothing. */
+/** Resolves when a process reads from the pipe. That read then returns no data. */
 async function untilRead(pipe: string, before: () => void): Promise<void> {
   for (;;) {
     try {
@@ -190,7 +190,7 @@ async function untilRead(pipe: string, before: () => void): Promise<void> {
   }
 }
 
-test('a disk that answers nowhere is away: the start waits, and leaves everything as it is', {
+test('if every read fails, the disk is treated as offline: startup waits and changes nothing', {
   skip,
 }, async (t) => {
   const { path, incarnation } = await used(t);
@@ -202,8 +202,10 @@ test('a disk that answers nowhere is away: the start waits, and leaves everythin
   t.match(opened['waits'], [/^the disk answers nothing \(EIO/]);
 });
 
-test('LevelDB ends the check because it gets no thread: the start waits for one', { skip }, async (t) => {
-  // LevelDB wants a thread to join four tables.
+test('if LevelDB aborts the check because it cannot create a thread, startup waits until it can', {
+  skip,
+}, async (t) => {
+  // LevelDB needs a thread to merge four tables.
   const { path, incarnation } = await fill(join(scratch(t), 'data'), 4);
   const bad = new BadSectors(t);
   bad.takeThreads();
@@ -212,7 +214,7 @@ test('LevelDB ends the check because it gets no thread: the start waits for one'
   t.match(opened['waits'], [/ended early \(SIGABRT: pthread create/]);
 });
 
-test('a note for the next start counts even if it cannot be read', { skip }, async (t) => {
+test('a marker file for the next start takes effect even if it is unreadable', { skip }, async (t) => {
   const { path, incarnation } = await used(t);
   const bad = new BadSectors(t);
   const note = (name: string): void => {
@@ -225,14 +227,14 @@ test('a note for the next start counts even if it cannot be read', { skip }, asy
   t.match(openThere(path, bad), { name: 'DirectoryError', kind: 'removed' });
 });
 
-test('a damaged note that only saves work has no effect', { skip }, async (t) => {
+test('an unreadable marker file that is only an optimization has no effect', { skip }, async (t) => {
   const { path, incarnation } = await used(t);
   const bad = new BadSectors(t);
   for (const part of ['log', 'state', 'values']) bad.spoil(join(path, part, 'IN-ORDER'));
   t.match(openThere(path, bad), { incarnation, isNew: false, setAside: [], appliedThrough: 10 });
 });
 
-test('a recovery copies what can be read, and fills the rest with zeros', { skip }, async (t) => {
+test('recovery copies what is readable and fills the rest with zeros', { skip }, async (t) => {
   const { path } = await used(t);
   const bad = new BadSectors(t);
   const table = join(path, 'values', '000099.ldb');
@@ -252,7 +254,7 @@ test('a recovery copies what can be read, and fills the rest with zeros', { skip
   t.ok(readFileSync(join(copy, 'values', basename(table))).equals(whole));
 });
 
-test('a recovery waits for a disk that answers nowhere, and does not count it as lost', {
+test('recovery waits for a disk on which every read fails, and does not treat it as lost', {
   skip,
 }, async (t) => {
   const { path } = await used(t);
@@ -275,7 +277,7 @@ test('a recovery waits for a disk that answers nowhere, and does not count it as
   t.match(found['plan'], { directories: [{ logDamage: null, stateDamage: null }] });
 });
 
-test('a read error that goes away is no damage', (t) => {
+test('a transient read error is not treated as corruption', (t) => {
   const failing = (times: number, message: string) => (): string => {
     times -= 1;
     if (times >= 0) throw new Error(message);

@@ -1,4 +1,4 @@
-/** Tests what a state tells of its compact revision: all of its changes in their order, or nothing. */
+/** What a state returns for its compact revision: either all of that revision's changes in order, or nothing. */
 import { type Command, NO_ORIGIN } from '@kvd/protocol';
 import { test } from 'tap';
 import { KvState } from '../../src/index.js';
@@ -13,7 +13,7 @@ async function changesAt(state: KvState, revision: number, from = 'a', to = 'c')
   return changes?.map(({ type, key, hadPrevious }) => `${type} ${text(key)} ${hadPrevious}`) ?? null;
 }
 
-test('the changes of the compact revision are known until the state is loaded again', async (t) => {
+test('the changes of the compact revision are available until the state is reloaded', async (t) => {
   const state = new KvState(await freshStore(t, 'a memory store'), freshState());
   await run(state, [put('a', '1'), put('b', '1')]);
   const success = [
@@ -38,7 +38,7 @@ for (const [keys, isKnown] of [
   [3_000, true],
   [10_001, false],
 ] as const) {
-  test(`a deletion of ${keys} keys is returned whole or not at all while it is being removed`, async (t) => {
+  test(`a deletion of ${keys} keys is returned completely or not at all while it is being compacted`, async (t) => {
     const state = new KvState(await freshStore(t, 'a memory store'), freshState());
     const names = Array.from({ length: keys }, (_, i) => `a${100_000 + i}`);
     const puts = names.map((name) => put(name, '1'));

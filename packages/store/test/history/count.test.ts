@@ -1,4 +1,7 @@
-/** Counts, which read no records, give what scans give: now, as of a revision, and while all of it changes. */
+/**
+ * Counts, which do not read records, agree with scans: at the current revision, at a past revision, and under
+ * concurrent writes.
+ */
 import type { Command, ScanPage, TxnOperation } from '@kvd/protocol';
 import { test } from 'tap';
 import { KvState, openDirectory } from '../../src/index.js';
@@ -37,7 +40,7 @@ async function total(state: KvState, countOnly: boolean, from: string, to: strin
   return { count, revision, pages };
 }
 
-test('a count gives as many keys as a scan, whatever has changed meanwhile', async (t) => {
+test('a count matches the number of keys in a scan, despite concurrent changes', async (t) => {
   const seed = Math.floor(Math.random() * 1e6);
   t.comment(`seed ${seed}`);
   const random = randomFrom(seed);
@@ -76,7 +79,7 @@ test('a count gives as many keys as a scan, whatever has changed meanwhile', asy
   }
   t.ok(pagesMax > 3, `${pagesMax} pages`);
 
-  // Between the pages of a count, others go on writing.
+  // Writes continue between the pages of a count.
   const before = (await total(state, false, '\u0000', '')).count;
   const first = scanRequest({ from: bytes('\u0000'), to: bytes(''), countOnly: true });
   let page: ScanPage = await call((done) => state.scan(first, done));

@@ -1,6 +1,6 @@
 /**
- * Reads, scans and events of the past, compared with a model that forgets nothing, through flushes, reloads,
- * snapshots and compaction. Also transactions, leases and outcomes.
+ * Historical reads, scans and events, compared with a model that retains everything, across flushes, reloads, snapshots
+ * and compaction. Also covers transactions, leases and outcome queries.
  */
 import {
   type Command,
@@ -50,7 +50,7 @@ import {
   text,
 } from '../helpers.js';
 
-/** Most values of the fuzz are stored apart, some are not. */
+/** Most values in the fuzz test are stored out of line, and some inline. */
 const OPTIONS = {
   cacheBytes: 2000,
   apartBytes: 6,
@@ -61,7 +61,7 @@ const OPTIONS = {
 } as const;
 const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
 const MEMBER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), address: '127.0.0.1:1' } as const;
-/** The cluster has the highest level from its second slot on. */
+/** The latest cluster version is in effect from the second slot on. */
 const FOUNDED = {
   type: 'configuration',
   configuration: {
@@ -140,7 +140,7 @@ function lines(pages: readonly HistoryPage[]): string[] {
   );
 }
 
-/** Turns lines around that came with the newest revision first. Within a revision they are in order. */
+/** Reorders lines that arrived newest revision first. Lines within a revision are already in order. */
 function oldestFirst(back: readonly string[]): string[] {
   const groups: string[][] = [];
   for (const each of back) {
@@ -152,18 +152,18 @@ function oldestFirst(back: readonly string[]): string[] {
 }
 
 for (const kind of KINDS) {
-  test(`a fuzz of the past agrees with a model that keeps everything, on ${kind}`, async (t) => {
+  test(`fuzzed historical reads agree with a model that retains everything, on ${kind}`, async (t) => {
     const seed = Number(process.env.SEED ?? 20_26);
     t.comment(`SEED=${seed}`);
     const random = randomFrom(seed);
     const pick = (n: number): number => Math.floor(random() * n);
-    // Names with zero bytes, and names that begin with one another, to test the order of encoded keys.
+    // Names with zero bytes, and names that are prefixes of one another, to test the order of encoded keys.
     const names = Array.from(
       { length: 40 },
       (_, i) => ['a', 'a\0', 'kvd/', 'ab', 'kvd/a\0', 'kve', 'b\xff'][i % 7] + `${i % 8}`,
     );
     const key = (): string => names[pick(names.length)] ?? 'a';
-    // The first versions are written as in older directories, so a reload finds both kinds.
+    // The first versions are written in the layout of older directories, so a reload finds both layouts.
     const options: { -readonly [K in keyof KvStateOptions]: KvStateOptions[K] } = {
       ...OPTIONS,
       versions: 'one-order',
@@ -174,11 +174,11 @@ for (const kind of KINDS) {
     const states: Map<string, string>[] = [new Map()];
     const events: string[] = [];
     const log: Value[] = [];
-    /** The compact revisions of all keys, and of those of programs. */
+    /** The compact revisions of all keys and of the system keyspace. */
     let [compacted, programs] = [0, 0];
     const compactedIn = (from: string, to: string): number =>
       from < 'kvd0' && (to === '' || to > 'kvd/') ? Math.max(compacted, programs) : compacted;
-    /** A revision at which these keys can be read. In a scan, revision 0 means the present. */
+    /** A revision at which these keys can be read. In a scan, revision 0 means the current revision. */
     const pastOf = (from: string, to: string): number => {
       const oldest = compactedIn(from, to);
       return Math.max(Math.min(1, states.length - 1), oldest + pick(states.length - oldest));
@@ -261,7 +261,7 @@ for (const kind of KINDS) {
         t.strictSame(await apply(state, compact), [{ type: 'done' }]);
         await apply(witness, compact);
       } else if (what === 7 && pick(4) === 0) {
-        // Another replica installs the snapshot and takes over.
+        // Another replica installs the snapshot, and the test continues with it.
         const reader = await call<Parameters<Parameters<KvState['openFlushed']>[1]>[1]>((done) =>
           state.openFlushed('all', done),
         );
@@ -289,7 +289,7 @@ for (const kind of KINDS) {
         .sort(([a], [b]) => (a < b ? -1 : 1));
       if (reverse) wanted.reverse();
       const found: string[][] = [];
-      // A search, which may leave out what is without this digit.
+      // A filtered search, which may omit entries that do not contain this digit.
       const digit = String(pick(10));
       const inKeys = pick(2) === 0;
       const hasDigit = ([name = '', value = '']: readonly string[]): boolean =>
@@ -310,7 +310,7 @@ for (const kind of KINDS) {
         for (const entry of page.entries) found.push([text(entry.key), text(entry.value)]);
         if (page.next === null) range = null;
         else range = reverse ? { ...range, to: page.next } : { ...range, from: page.next };
-        // Changes between two pages must not show.
+        // Changes between two pages must not be visible.
         if (pick(4) === 0) await flush(state);
       }
       const isSearch = 'sieve' in search;
@@ -358,7 +358,7 @@ for (const kind of KINDS) {
     t.equal(state.contentHash, witness.contentHash);
   });
 
-  test(`compaction leaves on disk what is needed and nothing else, on ${kind}`, async (t) => {
+  test(`compaction leaves only the necessary records on disk, on ${kind}`, async (t) => {
     const store = await freshStore(t, kind);
     const state = new KvState(store, freshState());
     for (let i = 0; i < 50; i += 1) {
@@ -372,7 +372,7 @@ for (const kind of KINDS) {
     const before = await records();
     await one(state, { type: 'compact', revision: state.revision });
     await flush(state);
-    // Compaction runs in the background, so wait until the disk says that it is complete.
+    // Compaction runs in the background, so wait until the record count on disk shows that it is complete.
     while ((await records()) > 20 + 1) await flush(state);
     t.ok(before > 1000, `${before} records before`);
     t.equal(await getAt(state, 'k3', state.revision), '49');
@@ -383,7 +383,7 @@ for (const kind of KINDS) {
   });
 }
 
-test('what programs wrote can go before the rest, of a revision that changed both, too', async (t) => {
+test('the history of system keys can be compacted before that of other keys, even in a revision that changed both', async (t) => {
   const store = await freshStore(t, 'a memory store');
   const state = new KvState(store, freshState());
   await apply(state, FOUNDED);
@@ -396,11 +396,11 @@ test('what programs wrote can go before the rest, of a revision that changed bot
   t.equal(later.length, 400);
   await one(state, { type: 'compact-programs', revision });
   await flush(state);
-  // 199 versions each of two keys, what made them, and the present.
+  // 199 versions of each of two keys, their revision records, and the current records.
   while ((await countRecords(store)) > 2 * 199 + 10 + 5) await flush(state);
   t.same(lines(await history(state, 'a', 'c', 1)), later, 'nothing else is lost');
   t.same((await historyBack(state, 'a', 'c', 0)).flatMap(({ revisions }) => revisions).length, 200);
-  // A reader may go on in the middle of a revision that has lost events since.
+  // A reader may resume in the middle of a revision that has since lost events to compaction.
   const query = {
     from: bytes('a'),
     to: bytes('c'),
@@ -437,10 +437,10 @@ async function countRecords(store: OrderedStore): Promise<number> {
   return count;
 }
 
-test('a scan of the recent past does not read older versions', async (t) => {
+test('a scan at a recent revision does not read older versions', async (t) => {
   const state = createMemoryState();
   const keys = Array.from({ length: 30 }, (_, i) => `k${String(i).padStart(2, '0')}`);
-  // More versions than a scan reads before it tries the other way.
+  // More versions than a scan reads before it falls back to the other strategy.
   for (let i = 0; i < 100; i += 1)
     await run(
       state,
@@ -475,9 +475,11 @@ test('a scan of the recent past does not read older versions', async (t) => {
   }
 });
 
-/** A disk with a thread of its own. `land` puts a batch on the disk, `answer` then calls its writer back. */
+/**
+ * Simulates a disk with its own thread. `land` puts a batch on the disk; `answer` then invokes the writer's callback.
+ */
 class LandingStore extends MemoryStore {
-  /** Called before every reader is made. */
+  /** Called before each reader is created. */
   beforeRange = (): void => undefined;
   land = (): void => undefined;
   answer = (): void => undefined;
@@ -498,13 +500,13 @@ class LandingStore extends MemoryStore {
   }
 }
 
-test('a read of the past misses nothing that a flush writes at that moment', async (t) => {
+test('a historical read misses nothing that a concurrent flush writes', async (t) => {
   for (const landsAt of [1, 2, 3, 4, 5, 6]) {
     const store = new LandingStore();
     await call<void>((done) => store.batch(formatStateOps(), done));
     const state = new KvState(store, freshState(), OPTIONS);
-    // Enough revisions that a scan of the past reads those instead of versions, and that a flush writes
-    // several records.
+    // Enough revisions that a historical scan reads revisions instead of versions, and that a flush writes several
+    // records.
     const write = async (count: number): Promise<void> => {
       const first = state.revision + 1;
       await run(
@@ -546,7 +548,7 @@ test('a read of the past misses nothing that a flush writes at that moment', asy
   }
 });
 
-test('a history from the oldest revision is not refused because of a compaction during the read', async (t) => {
+test('a history read from the oldest revision does not fail because of a concurrent compaction', async (t) => {
   const store = await freshStore(t, 'a memory store');
   const state = new KvState(store, freshState(), OPTIONS);
   await run(state, [put('a', '1'), put('a', '2'), put('a', '3')]);
@@ -557,7 +559,7 @@ test('a history from the oldest revision is not refused because of a compaction 
   t.strictSame(lines(await fromOldest), ['3 a 3 2']);
 });
 
-/** Counts single reads. */
+/** Counts point lookups. */
 class CountingStore extends MemoryStore {
   lookups = 0;
 
@@ -567,11 +569,11 @@ class CountingStore extends MemoryStore {
   }
 }
 
-test('a page of history ends after a number of look-ups', async (t) => {
+test('the number of lookups for one history page is bounded', async (t) => {
   const content = new MemoryContent();
   content.apply(formatStateOps());
   const store = new CountingStore(content);
-  // Each revision has its own span, and each version is superseded three hundred revisions after it was made.
+  // Each revision has its own span, and each version is superseded 300 revisions after it was written.
   const state = new KvState(store, freshState(), { ...OPTIONS, cacheBytes: 0, spanRevisions: 1 });
   const keys = Array.from({ length: 300 }, (_, i) => `k${i}`);
   for (const value of ['first', 'second'])
@@ -599,7 +601,7 @@ test('a page of history ends after a number of look-ups', async (t) => {
   t.ok(most < 10_000, `${most} lookups for a page`);
 });
 
-test('a scan of the past finds all keys without a lookup for each, even if all of them changed often since', async (t) => {
+test('a historical scan finds all keys without a lookup per key, even if all of them have changed often since', async (t) => {
   const content = new MemoryContent();
   content.apply(formatStateOps());
   const store = new CountingStore(content);
@@ -642,7 +644,7 @@ test('a revision with more events than a page or a record holds is read in parts
   t.equal(inMemory[9_999], '10001 k09999 - v');
 });
 
-test('a transaction: compares, branches, results; all or nothing', async (t) => {
+test('a transaction evaluates compares, runs one branch, returns results, and is atomic', async (t) => {
   const state = createMemoryState();
   await run(state, [put('a', '1'), put('n', '41')]);
   t.strictSame(
@@ -702,7 +704,7 @@ test('a transaction: compares, branches, results; all or nothing', async (t) => 
   t.match(twice, { type: 'txn', revision: revision + 1 });
 });
 
-test('a repeated transaction gets the first answer, whatever has changed since', async (t) => {
+test('a retried transaction gets the original response, whatever has changed since', async (t) => {
   const state = createMemoryState();
   const opened = await one(state, { type: 'open-session', principal: 'ward 3' });
   if (opened.type !== 'session') throw new Error('no session');
@@ -729,7 +731,7 @@ test('a repeated transaction gets the first answer, whatever has changed since',
   t.match(last?.note, { session: opened.session, sequence: 2, principal: 'ward 3' });
 });
 
-test('a page of history fits a frame, however long its notes are', async (t) => {
+test('a history page fits in a frame, however long its notes are', async (t) => {
   const state = createMemoryState();
   const noted = {
     type: 'noted',
@@ -746,7 +748,7 @@ test('a page of history fits a frame, however long its notes are', async (t) => 
   }
 });
 
-test('a lease ends when it is due, and all its keys in one revision', async (t) => {
+test('a lease expires at its deadline, and all its keys are deleted in one revision', async (t) => {
   const state = createMemoryState();
   const granted = await one(state, { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1_000 }, 500);
   if (granted.type !== 'lease') throw new Error('no lease');
@@ -786,7 +788,7 @@ test('a lease ends when it is due, and all its keys in one revision', async (t) 
   t.same(state.dueLeases(1e9, 10), []);
 });
 
-test('a lease takes no more keys than can be deleted at once', async (t) => {
+test('a lease accepts no more keys than can be deleted at once', async (t) => {
   const state = createMemoryState();
   const granted = await one(state, { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1_000 });
   const lease = granted.type === 'lease' ? granted.lease : 0;
@@ -803,7 +805,7 @@ test('a lease takes no more keys than can be deleted at once', async (t) => {
   t.match(await one(state, { type: 'lease-revoke', origin: NO_ORIGIN, lease }), { deleted: LEASE_KEYS_MAX });
 });
 
-test('an operation that was not applied when its outcome was asked for never will be', async (t) => {
+test('an operation that was not yet applied when its outcome was queried is fenced and never applied', async (t) => {
   const state = createMemoryState();
   const opened = await one(state, { type: 'open-session' });
   const session = opened.type === 'session' ? opened.session : 0;
@@ -841,7 +843,7 @@ test('an operation that was not applied when its outcome was asked for never wil
   await call<void>((done) => state.scrub(done));
 });
 
-test('retention and compaction, and the reads that they refuse', async (t) => {
+test('retention and the compact revision survive a reload, and compacting at a future revision is rejected', async (t) => {
   const state = createMemoryState();
   await run(state, [put('a', '1'), put('a', '2')]);
   t.match(await one(state, { type: 'compact', revision: 3 }), { code: 'KVD_FUTURE_REVISION' });

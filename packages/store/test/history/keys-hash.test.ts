@@ -1,4 +1,7 @@
-/** The hash of all keys: found again for each revision of the past, and equal wherever the same was applied. */
+/**
+ * The hash of all keys can be recomputed for any past revision, and is equal in all states that applied the same
+ * commands.
+ */
 import type { Command } from '@kvd/protocol';
 import { test } from 'tap';
 import { type KeysHash, KvState, openDirectory } from '../../src/index.js';
@@ -9,7 +12,7 @@ import { call, del, delRange, flush, kept, put, randomFrom, run, scratch } from 
 const hashOf = (state: KvState, revision: number | null, isWanted = () => true): Promise<KeysHash> =>
   call((done) => state.hashKeys({ revision, isWanted }, done));
 
-test('the hash of a revision is the same then, later, and in another state', async (t) => {
+test('the hash at a revision is the same when it is current, later on, and in another state', async (t) => {
   const seed = Math.floor(Math.random() * 1e6);
   t.comment(`seed ${seed}`);
   const random = randomFrom(seed);
@@ -39,7 +42,7 @@ test('the hash of a revision is the same then, later, and in another state', asy
     known.set(one.revision, (await hashOf(one, null)).hash);
   }
   t.ok(new Set(known.values()).size > 100, 'it changes with the keys');
-  /** What is not on disk yet would be lost. */
+  /** Flushes first, because data that is not yet on disk would be lost. */
   const reload = async (state: KvState): Promise<void> => {
     await flush(state);
     await call<void>((done) => state.reload(done));

@@ -1,4 +1,4 @@
-/** The last revision up to a time, in the history of a state. */
+/** Looking up the last revision at or before a given time in the history of a state. */
 import type { Value } from '@kvd/paxos';
 import { encodeCommand, LEVEL, type RevisionAt, TIMES_LEVEL } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
@@ -10,7 +10,7 @@ const BEGIN = Date.parse('2026-01-31T12:00:00Z');
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
 
-/** A state that is changed once a minute, by a clock that is an hour ahead for a moment after 10 hours. */
+/** A state that changes once a minute. After 10 hours, the wall clock is briefly one hour ahead. */
 async function changed(changes: number, level: number): Promise<KvState> {
   const state = createMemoryState();
   const VOTER = {
@@ -53,13 +53,13 @@ function finder(
   return (atMs, nowMs = 0) => call((done) => state.revisionAt({ ...how, atMs, nowMs }, now, done));
 }
 
-test('the last revision up to a time, though the clock was wrong for a while', async (t) => {
+test('the last revision at or before a time is found even if the clock was temporarily wrong', async (t) => {
   for (const level of [TIMES_LEVEL - 1, LEVEL]) {
     const state = await changed(2_000, level);
     const find = finder(t, state, 2_000);
     for (const i of [1, 599, 600, 602, 603, 650, 900, 901, 1_999]) {
       const found = await find(BEGIN + (i + 0.5) * MINUTE);
-      // Of earlier releases, only the wall clock is known.
+      // Earlier releases recorded only the wall clock.
       if (level < TIMES_LEVEL && i >= 599 && i < 603) continue;
       t.equal(found.revision, i, `level ${level}`);
       t.ok(Math.abs(found.madeMs - BEGIN - i * MINUTE) < 10, `made ${found.madeMs}`);

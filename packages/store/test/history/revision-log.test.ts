@@ -1,4 +1,7 @@
-/** What revisions did is encoded before a flush, and reads back as it was, whatever its size. Its size is measured. */
+/**
+ * The revision log: the events of revisions are encoded before a flush and round-trip at any size. Also covers
+ * measuring the size of the history.
+ */
 import { test } from 'tap';
 import type {
   CommittedRevision,
@@ -43,7 +46,7 @@ function joined(parts: readonly RevisionPart[]): CommittedRevision[] {
   }));
 }
 
-test('revisions of all sizes read back as they were', async (t) => {
+test('revisions of all sizes round-trip', async (t) => {
   const log = new RevisionLog();
   const all = EVENTS.map((count, i) => done(i + 1, count));
   for (const revision of all) log.add(revision);
@@ -68,7 +71,7 @@ test('long keys fill a record before it has many events', async (t) => {
   t.strictSame(joined(log.records.flatMap((record) => decodeRevisions(record.key, record.body()))), all);
 });
 
-test('a snapshot of a record stays as it was while the record grows', async (t) => {
+test('a snapshot of a record is unchanged while the record grows', async (t) => {
   const log = new RevisionLog();
   log.add(done(1, 1));
   log.add(done(2, 2));
@@ -77,7 +80,7 @@ test('a snapshot of a record stays as it was while the record grows', async (t) 
   t.strictSame(joined(taken.flatMap((parts) => parts())), [done(1, 1), done(2, 2)]);
 });
 
-test('few marks tell how old the history is and how much room it takes', async (t) => {
+test('a small number of marks tracks the age and size of the history', async (t) => {
   const meter = new HistoryMeter([]);
   const HOUR = 3_600_000;
   // A week of changes: mostly small ones, and for an hour very large ones.

@@ -1,4 +1,7 @@
-/** Tables of real LevelDB directories, undamaged and damaged, at rest and while they are written. */
+/**
+ * Checksum verification of table files in real LevelDB directories: intact and corrupted, at rest and while being
+ * written.
+ */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
@@ -30,7 +33,7 @@ import { call, FOUNDING, flush, put, randomFrom, run, scratch } from '../helpers
 const FOOTER_BYTES = 48;
 const TRAILER_BYTES = 5;
 const KIB = 1024;
-/** The smallest write buffer that LevelDB accepts, to get many tables soon. */
+/** The smallest write buffer that LevelDB accepts, to produce many tables quickly. */
 const OPTIONS: LevelStoreOptions = {
   createIfMissing: true,
   writeBufferBytes: 64 * KIB,
@@ -39,7 +42,7 @@ const OPTIONS: LevelStoreOptions = {
 };
 const ALL = { gte: Buffer.of(0), lt: Buffer.of(0xff) };
 
-/** Keys with similar beginnings, so that the index can be compressed too. */
+/** Keys with a common prefix, so that the index can be compressed too. */
 const keyOf = (number: number): Buffer =>
   Buffer.from(`${'key '.repeat(12)}${String(number).padStart(9, '0')}`);
 
@@ -59,7 +62,7 @@ const tablesOf = (directory: string): string[] =>
     .filter((name) => name.endsWith('.ldb'))
     .sort();
 
-/** A database of one table, and the path of that table. */
+/** A database with one table, and the path of that table. */
 async function oneTable(
   t: Test,
   compression: boolean,
@@ -69,7 +72,7 @@ async function oneTable(
   const store = await LevelStore.open(directory, options);
   await write(store, count(60), () => Buffer.from('value '.repeat(40)));
   await close(store);
-  // An opening writes the write-ahead file out as a table.
+  // Opening the database writes its WAL file out as a table.
   await close(await LevelStore.open(directory, options));
   const [name = 'none', ...others] = tablesOf(directory);
   t.strictSame(others, []);
@@ -78,15 +81,15 @@ async function oneTable(
 
 for (const compression of [true, false]) {
   const kind = compression ? 'compressed' : 'uncompressed';
-  test(`a bit flipped anywhere in a table is found, ${kind}`, async (t) => {
+  test(`a flipped bit anywhere in a table is detected, ${kind}`, async (t) => {
     const { directory, table } = await oneTable(t, compression);
     const content = readFileSync(table);
     const typeOfIndex = content.readUInt8(content.length - FOOTER_BYTES - TRAILER_BYTES);
     t.equal(typeOfIndex, compression ? 1 : 0, `its index is ${kind}`);
     await checkTables(directory);
 
-    // Every byte of data, filter, meta index, index, their trailers and the footer. Not the highest bit,
-    // which may only add a zero byte to a number.
+    // Covers every byte of the data, filter, meta index and index blocks, their trailers, and the footer. The highest
+    // bit is excluded, because flipping it may only add a zero byte to a varint.
     const random = randomFrom(content.length);
     const unnoticed: number[] = [];
     const file = openSync(table, 'r+');
@@ -118,7 +121,7 @@ function isDamage(error: unknown): boolean {
   return error instanceof Error && 'kind' in error && error.kind === 'damaged';
 }
 
-test('a bit flipped at a random place of many tables is found', async (t) => {
+test('a flipped bit at a random offset in one of many tables is detected', async (t) => {
   for (const compression of [true, false]) {
     const directory = join(scratch(t), 'db');
     const store = await LevelStore.open(directory, { ...OPTIONS, compression });
@@ -148,7 +151,7 @@ function flip(path: string, at: number): void {
   closeSync(file);
 }
 
-test('only the tables that LevelDB keeps are checked', async (t) => {
+test('only live LevelDB tables are checked', async (t) => {
   const directory = join(scratch(t), 'db');
   await close(await LevelStore.open(directory, OPTIONS));
   t.strictSame([...liveTables(directory)], [], 'there are none in an empty database');
@@ -167,7 +170,7 @@ test('only the tables that LevelDB keeps are checked', async (t) => {
   t.strictSame([...liveTables(directory)].sort(), tablesOf(directory));
   await checkTables(directory);
 
-  // As an interrupted compaction leaves it.
+  // A partial table, as left by an interrupted compaction.
   const [live = ''] = tablesOf(directory);
   const leftover = join(directory, '000999.ldb');
   copyFileSync(join(directory, live), leftover);
@@ -178,7 +181,7 @@ test('only the tables that LevelDB keeps are checked', async (t) => {
   await checkTables(directory);
 });
 
-test('a MANIFEST cut short by a crash is no damage, one with a flipped bit is', async (t) => {
+test('a MANIFEST truncated by a crash is not corruption, but a flipped bit in it is', async (t) => {
   const { directory } = await oneTable(t, true);
   const manifest = manifestOf(directory);
   const content = readFileSync(manifest);
@@ -194,7 +197,7 @@ test('a MANIFEST cut short by a crash is no damage, one with a flipped bit is', 
   t.throws(() => liveTables(directory), { kind: 'damaged', message: /MANIFEST fails its checksum/ });
 });
 
-test('a process that is killed while it compacts leaves no damage', async (t) => {
+test('killing a process during compaction causes no corruption', async (t) => {
   const directory = join(scratch(t), 'db');
   const script = `
     import { randomBytes } from 'node:crypto';
@@ -212,7 +215,7 @@ test('a process that is killed while it compacts leaves no damage', async (t) =>
     });
     await once(child.stdout, 'data');
     await sleep(200 + Math.random() * 200);
-    // Also while it is open.
+    // The check also passes while the database is open.
     await checkTables(directory);
     child.kill('SIGKILL');
     await once(child, 'exit');
@@ -258,14 +261,14 @@ const noProc = !existsSync('/proc/self/maps') && 'there is no /proc here';
 test('LevelDB keeps all tables of a database open', { skip: noProc }, async (t) => {
   const directory = join(scratch(t), 'db');
   const store = await LevelStore.open(directory, { ...OPTIONS, compression: false });
-  // More tables than LevelDB maps, each with one value.
+  // More tables than LevelDB memory-maps, each with one value.
   const numbers = count(1_050);
   for (const number of numbers) await write(store, [number], () => Buffer.alloc(70 * KIB));
   const found = numbers.filter((number) => store.get(keyOf(number)) !== undefined);
   t.equal(found.length, numbers.length);
   const mapped = readFileSync('/proc/self/maps', 'utf8').split('\n');
   const opened = readdirSync('/proc/self/fd').map((file) => {
-    // The index that names it is already gone.
+    // The descriptor that was used to list the directory is already closed.
     return existsSync(`/proc/self/fd/${file}`) ? readlinkSync(`/proc/self/fd/${file}`) : '';
   });
   const names = [...mapped, ...opened].filter(
@@ -276,10 +279,10 @@ test('LevelDB keeps all tables of a database open', { skip: noProc }, async (t) 
   await close(store);
 });
 
-test('readers get an error at an unreadable block, with pages of any size', async (t) => {
+test('readers get an error at an unreadable block, with any page size', async (t) => {
   for (const [numbers, length] of [
     [600, 200],
-    // The pages end because of their size.
+    // Here the pages are limited by their size in bytes.
     [60, 50_000],
   ] as const) {
     const directory = join(scratch(t), 'db');

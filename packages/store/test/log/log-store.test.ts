@@ -1,4 +1,4 @@
-/** The acceptor's log in memory and on LevelDB: what it keeps, removes and refuses, and how it fails. */
+/** The acceptor's log, in memory and on LevelDB: what it persists, truncates and rejects, and how it fails. */
 import type { Configuration, LogEntry, Persist, RecoveredLog } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
 import {
@@ -125,7 +125,7 @@ for (const kind of KINDS) {
     t.same(slotsOf(await read(log, 4, 5)), [4, 5]);
   });
 
-  test(`after random writes, removals and reloads the log equals a Map, on ${kind}`, async (t) => {
+  test(`after random writes, truncations and reloads the log matches a reference Map, on ${kind}`, async (t) => {
     const seed = Number(process.env.SEED ?? 77);
     t.comment(`SEED=${seed}`);
     const random = randomFrom(seed);
@@ -185,7 +185,7 @@ test('a snapshot far ahead removes all earlier entries', async (t) => {
   t.same(slotsOf(recovered.accepted), [1_000_001]);
 });
 
-test('old markers are removed, also while no entry is', async (t) => {
+test('old markers are removed even when no entries are truncated', async (t) => {
   const parts = memoryRig();
   const { log, content } = parts;
   const markers = (): number => content.keys().filter((key) => key[0] === markerKey(1)[0]).length;
@@ -195,7 +195,7 @@ test('old markers are removed, also while no entry is', async (t) => {
   }
   t.ok(markers() < 150, `${markers()} markers are kept`);
   await verify(parts);
-  // Only promises, beside an old entry that stays.
+  // Write only promises, while an old entry remains in the log.
   for (let counter = 1; counter <= 5000; counter += 1)
     await write(log, persist([], { promised: { ...BALLOT, counter } }));
   t.ok(markers() < 4500, `${markers()} markers are kept`);
@@ -203,7 +203,7 @@ test('old markers are removed, also while no entry is', async (t) => {
   t.same(slotsOf(await read(log, 491, 500)).length, 10);
 });
 
-test('removed entries that came back are ignored', async (t) => {
+test('truncated entries that were resurrected are ignored', async (t) => {
   const parts = memoryRig();
   const { log, content } = parts;
   await write(log, persist([entry(1, 'one'), entry(2, 'two')]));
@@ -211,14 +211,14 @@ test('removed entries that came back are ignored', async (t) => {
   for (let slot = 3; slot <= 300; slot += 1)
     await write(log, persist([entry(slot, 'x')], { chosenThrough: slot, cutThrough: slot - 10 }));
   for (const { key } of old) t.equal(content.get(key), undefined, 'it was deleted');
-  // As LevelDB could bring it back under an earlier release.
+  // LevelDB could resurrect them like this under an earlier release.
   content.apply(old);
   await verify(parts);
   t.match(await reload(log), { cutThrough: 290, chosenThrough: 300 });
   t.same(slotsOf(await read(log, 291, 300)).length, 10);
 });
 
-/** Reports a given size, and remembers what it was asked to compact. */
+/** Reports a given size, and records the ranges that it was asked to compact. */
 class SizedStore extends MemoryStore {
   size = 0;
   readonly compacted: KeyRange[] = [];
@@ -234,7 +234,7 @@ class SizedStore extends MemoryStore {
   }
 }
 
-test('removed entries are compacted when the log has grown enough', async (t) => {
+test('truncated entries are compacted once the log has grown enough', async (t) => {
   const content = new MemoryContent();
   content.apply(formatLogOps(IDENTITY));
   const store = new SizedStore(content);
@@ -292,7 +292,7 @@ test('a reload after a failed write verifies the disk', async (t) => {
   );
 });
 
-test('a reload waits for the write under way', async (t) => {
+test('a reload waits for the write in flight', async (t) => {
   const { log } = memoryRig();
   const written = write(log, persist([entry(1, 'a')]));
   t.throws(() => log.write(persist([]), () => {}), /S1/, 'one write at a time');
@@ -339,7 +339,7 @@ test('a chosen entry that is damaged or missing is an error, not the end of the 
   t.same(slotsOf(await read(log, 3, 4)), [3, 4]);
 });
 
-test('the verification finds every kind of loss', async (t) => {
+test('verification detects every kind of data loss', async (t) => {
   const damages: Record<string, (content: MemoryContent) => void> = {
     'a lost tail': (content) => content.loseTail(1),
     'a marker gone': (content) => content.drop(markerKey(4)),
@@ -365,7 +365,7 @@ test('the verification finds every kind of loss', async (t) => {
   }
 });
 
-test('an entry overwritten by an older version of itself is noticed', async (t) => {
+test('an entry overwritten by an older version of itself is detected', async (t) => {
   const parts = memoryRig();
   await write(parts.log, persist([entry(1, 'old')]));
   const old = parts.content.get(entryKey(1));
@@ -389,7 +389,7 @@ test('the side file survives one torn sector, but not two', (t) => {
   t.end();
 });
 
-test('the memory store never calls back before its call has returned', async (t) => {
+test('the memory store never invokes a callback synchronously', async (t) => {
   const log = createMemoryLog({ replicaId: 2, incarnation: INCARNATION });
   let completed = false;
   const done = write(log, persist([entry(1, 'a')])).then(() => (completed = true));
@@ -440,7 +440,7 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
     t.equal(loaded?.recovered.promised.counter, whole ? 9 : 0);
     if (whole) kept += 1;
     else lost += 1;
-    // With the newer side file the write counts as acknowledged, so its loss must be noticed.
+    // With the newer side file the write counts as acknowledged, so its loss must be detected.
     const ahead = new MemorySideFile(readFileSync(sidePath));
     const verdict = call<void>((done) => verifyLogPart(torn, ahead, undefined, done));
     if (whole) await verdict;

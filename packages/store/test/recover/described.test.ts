@@ -1,4 +1,4 @@
-/** How the commands in a slot are described that may be lost. */
+/** How recovery describes the commands in a slot that may be lost. */
 import { encodeCommand } from '@kvd/protocol';
 import t from 'tap';
 import { describeValue } from '../../src/rescue/recover/described.js';

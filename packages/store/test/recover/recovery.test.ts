@@ -1,6 +1,6 @@
 /**
- * Plans and new clusters from real data directories: what is read, what is refused, and that no original
- * changes.
+ * Disaster recovery from real data directories: the plan and the new cluster, what is read, what is rejected, and that
+ * the originals are never modified.
  */
 import type { Configuration, ConfigurationAt, LogEntry, Persist, Value } from '@kvd/paxos';
 import { type ChildProcess, spawn } from 'node:child_process';
@@ -36,7 +36,7 @@ const CLUSTER = 'c'.repeat(32);
 const incarnationOf = (id: number): string => `${id}`.repeat(32);
 
 interface Written {
-  /** The last slot that it knows to be chosen. Each slot from 2 on is a put of its own key. */
+  /** The last slot that the replica knows to be chosen. Each slot from 2 on is a put of its own key. */
   readonly known: number;
   /** The last slot applied on disk. Default: all chosen ones. */
   readonly applied?: number;
@@ -101,7 +101,7 @@ async function recovery(t: Test, directories: readonly string[]): Promise<Recove
   return opened;
 }
 
-/** Every file in the folder, with its content and times. */
+/** Every file in the directory, with its content and timestamps. */
 function picture(path: string): Record<string, unknown> {
   const files: Record<string, unknown> = {};
   const visit = (name: string): void => {
@@ -128,44 +128,47 @@ async function refusal(t: Test, directories: readonly string[]): Promise<string>
   }
 }
 
-t.test('two of five survive: the plan says what both know and what may be missing', async (t) => {
-  const directories = await survivors(t, [
-    { known: 20, applied: 15 },
-    { known: 18, accepted: [acceptedAt(19), acceptedAt(20), acceptedAt(21, 2), acceptedAt(23, 2)] },
-  ]);
-  const { plan } = await recovery(t, directories);
-  t.match(plan, {
-    clusterId: CLUSTER,
-    alpha: 16,
-    nothingLost: false,
-    knownThrough: 20,
-    provenThrough: 20,
-    voters: { quorum: 3, lost: 3 },
-    unseen: { first: 21, last: null },
-    outOfReach: null,
-    safeThroughRevision: 19,
-    startFrom: { directory: directories[0], replicaId: 1 },
-    recovered: { base: directories[1], baseSlot: 18, slot: 21, revision: 20 },
-  });
-  t.match(plan.directories[0], {
-    replicaId: 1,
-    role: 'voter',
-    logDamage: null,
-    stateDamage: null,
-    promised: '1.5',
-    chosenThrough: 20,
-    accepted: 0,
-    state: { appliedThrough: 15, revision: 14, keys: 14 },
-  });
-  t.match(plan.directories[1], { replicaId: 2, promised: '2.5', chosenThrough: 18, accepted: 4 });
-  t.match(plan.slots, [
-    { slot: 21, verdict: 'may-be-chosen', kept: true, unseen: true, holders: [2], revisions: [19, 20] },
-    { slot: 22, verdict: 'nothing-here', kept: false, unseen: true },
-    { slot: 23, verdict: 'may-be-chosen', kept: false, unseen: true, acknowledged: true },
-  ]);
-  const keys = plan.slots.map(({ value }) => value?.commands.map((c) => c.keys.map((key) => text(key))));
-  t.same(keys, [[['k21']], undefined, [['k23']]]);
-});
+t.test(
+  'two of five survive: the plan reports what they know to be chosen and what may be missing',
+  async (t) => {
+    const directories = await survivors(t, [
+      { known: 20, applied: 15 },
+      { known: 18, accepted: [acceptedAt(19), acceptedAt(20), acceptedAt(21, 2), acceptedAt(23, 2)] },
+    ]);
+    const { plan } = await recovery(t, directories);
+    t.match(plan, {
+      clusterId: CLUSTER,
+      alpha: 16,
+      nothingLost: false,
+      knownThrough: 20,
+      provenThrough: 20,
+      voters: { quorum: 3, lost: 3 },
+      unseen: { first: 21, last: null },
+      outOfReach: null,
+      safeThroughRevision: 19,
+      startFrom: { directory: directories[0], replicaId: 1 },
+      recovered: { base: directories[1], baseSlot: 18, slot: 21, revision: 20 },
+    });
+    t.match(plan.directories[0], {
+      replicaId: 1,
+      role: 'voter',
+      logDamage: null,
+      stateDamage: null,
+      promised: '1.5',
+      chosenThrough: 20,
+      accepted: 0,
+      state: { appliedThrough: 15, revision: 14, keys: 14 },
+    });
+    t.match(plan.directories[1], { replicaId: 2, promised: '2.5', chosenThrough: 18, accepted: 4 });
+    t.match(plan.slots, [
+      { slot: 21, verdict: 'may-be-chosen', kept: true, unseen: true, holders: [2], revisions: [19, 20] },
+      { slot: 22, verdict: 'nothing-here', kept: false, unseen: true },
+      { slot: 23, verdict: 'may-be-chosen', kept: false, unseen: true, acknowledged: true },
+    ]);
+    const keys = plan.slots.map(({ value }) => value?.commands.map((c) => c.keys.map((key) => text(key))));
+    t.same(keys, [[['k21']], undefined, [['k23']]]);
+  },
+);
 
 t.test('three of five survive: nothing that was acknowledged can be missing', async (t) => {
   const directories = await survivors(t, [
@@ -182,7 +185,7 @@ t.test('three of five survive: nothing that was acknowledged can be missing', as
   });
 });
 
-t.test('no original changes: no content, no time, no name', async (t) => {
+t.test('the original directories keep their contents, timestamps and file names', async (t) => {
   const directories = await survivors(t, [
     { known: 20, applied: 9 },
     { known: 17, accepted: [acceptedAt(18)] },
@@ -217,7 +220,7 @@ t.test('a new cluster has every kept write, a new id, and higher revisions', asy
   }
 });
 
-t.test('the state of one survivor is continued with the log of another', async (t) => {
+t.test('the log of one survivor is replayed on the state of another', async (t) => {
   const directories = await survivors(t, [
     { known: 20, applied: 4 },
     { known: 12, applied: 12, cut: 6 },
@@ -232,7 +235,7 @@ t.test('the state of one survivor is continued with the log of another', async (
   });
 });
 
-t.test('without any state, a log from the beginning rebuilds everything', async (t) => {
+t.test('without any state, an untruncated log rebuilds everything', async (t) => {
   const directories = await survivors(t, [{ known: 20 }]);
   rmSync(join(directories[0] as string, 'state'), { recursive: true });
   const { plan } = await recovery(t, directories);
@@ -252,7 +255,7 @@ t.test('a state whose MANIFEST is lost is recovered completely', async (t) => {
   });
 });
 
-t.test('an unreadable state and a log without its beginning: chosen slots are out of reach', async (t) => {
+t.test('with an unreadable state and a truncated log, some chosen slots are unrecoverable', async (t) => {
   const directories = await survivors(t, [{ known: 20, cut: 8 }, { known: 5 }]);
   loseState(directories[0] as string);
   const { plan } = await recovery(t, directories);
@@ -265,7 +268,7 @@ t.test('an unreadable state and a log without its beginning: chosen slots are ou
   });
 });
 
-t.test('a log without its beginning and no state make no cluster', async (t) => {
+t.test('no cluster can be created from a truncated log without a state', async (t) => {
   const directories = await survivors(t, [{ known: 20, cut: 8 }]);
   loseState(directories[0] as string);
   const opened = await recovery(t, directories);
@@ -298,7 +301,7 @@ t.test('of two damaged states, the one that lost less is used', async (t) => {
   });
 });
 
-t.test('a condemned state is not used as a sound one, although its records are undamaged', async (t) => {
+t.test('a state marked as corrupt is not treated as intact, even if its records are undamaged', async (t) => {
   const directories = await survivors(t, [{ known: 20, cut: 8 }]);
   writeFileSync(join(directories[0] as string, 'state-condemned'), 'a majority has another hash');
   t.match((await recovery(t, directories)).plan, {
@@ -322,35 +325,38 @@ const DAMAGES: readonly { readonly name: string; readonly inflict: (directory: s
 ];
 
 for (const { name, inflict } of DAMAGES) {
-  t.test(`a damaged log costs the vote, but what it still says counts: ${name}`, async (t) => {
-    const directories = await survivors(t, [
-      { known: 20 },
-      { known: 20 },
-      { known: 20, accepted: [acceptedAt(21)] },
-    ]);
-    inflict(directories[2] as string);
-    const { plan } = await recovery(t, directories);
-    t.type(plan.directories[2]?.logDamage, 'string');
-    t.match(plan, {
-      nothingLost: false,
-      voters: { lost: 3 },
-      knownThrough: 20,
-      unseen: { first: 21, last: null },
-    });
-    const isReadable = name !== 'log/ is missing' && !name.startsWith('its side file');
-    t.equal(plan.slots.length, isReadable ? 1 : 0);
-    t.equal(plan.recovered?.slot, isReadable ? 21 : 20);
-  });
+  t.test(
+    `a replica with a corrupt log counts as a lost voter, but its readable entries are used: ${name}`,
+    async (t) => {
+      const directories = await survivors(t, [
+        { known: 20 },
+        { known: 20 },
+        { known: 20, accepted: [acceptedAt(21)] },
+      ]);
+      inflict(directories[2] as string);
+      const { plan } = await recovery(t, directories);
+      t.type(plan.directories[2]?.logDamage, 'string');
+      t.match(plan, {
+        nothingLost: false,
+        voters: { lost: 3 },
+        knownThrough: 20,
+        unseen: { first: 21, last: null },
+      });
+      const isReadable = name !== 'log/ is missing' && !name.startsWith('its side file');
+      t.equal(plan.slots.length, isReadable ? 1 : 0);
+      t.equal(plan.recovered?.slot, isReadable ? 21 : 20);
+    },
+  );
 }
 
-t.test('a damaged state costs no vote if the log is sound', async (t) => {
+t.test('a replica with a corrupt state still counts as a voter if its log is intact', async (t) => {
   const directories = await survivors(t, [{ known: 20 }, { known: 20 }, { known: 20 }]);
   truncateState(directories[2] as string);
   t.match((await recovery(t, directories)).plan, { nothingLost: true, recovered: { slot: 20 } });
 });
 
 t.test(
-  'other folders, repeated directories, two clusters and two copies of a replica are refused',
+  'unrelated directories, repeated directories, two clusters and two copies of a replica are refused',
   async (t) => {
     const [one, two] = (await survivors(t, [{ known: 5 }, { known: 5 }])) as [string, string];
     const root = scratch(t);
@@ -407,7 +413,7 @@ function loseState(directory: string): void {
   for (const name of readdirSync(state)) if (/\.(log|ldb)$/.test(name)) truncateSync(join(state, name), 0);
 }
 
-/** Flips a bit in each of these records. The LevelDB itself stays undamaged. */
+/** Flips a bit in each of these records. The LevelDB database itself remains intact. */
 async function damageKeys(directory: string, keys: readonly string[]): Promise<void> {
   const store = await LevelStore.open(join(directory, 'state'), levelOptions('state'));
   const ops = keys.map((name) => {
@@ -426,7 +432,10 @@ function truncateTail(directory: string): void {
   for (const name of readdirSync(log)) if (name.endsWith('.log')) truncateSync(join(log, name), 0);
 }
 
-/** Another process that has the directory open until its stdin ends. Then it writes, and closes it. */
+/**
+ * Starts another process that keeps the directory open until its stdin ends, then writes to the log and closes the
+ * directory.
+ */
 async function holdOpen(t: Test, directory: string): Promise<ChildProcess> {
   const index = fileURLToPath(new URL('../../dist/index.js', import.meta.url));
   const program = `

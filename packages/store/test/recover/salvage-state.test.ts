@@ -1,6 +1,6 @@
 /**
- * The only state left is damaged and its log does not go back to the beginning. Compares what a recovery
- * makes of it with what was there.
+ * Salvage: the only remaining state is corrupt, and its log is truncated. Compares the result of recovery with the
+ * original data.
  */
 import type { Configuration } from '@kvd/paxos';
 import { type Command, encodeCommand, type JournalPage, LEVEL, tokenIdOf } from '@kvd/protocol';
@@ -39,7 +39,7 @@ const MEMBER = { replicaId: 1, address: '127.0.0.1:1', role: 'voter' } as const;
 
 interface Written {
   readonly directory: string;
-  /** Everything that was there, by key. */
+  /** The original content, by key. */
   readonly truth: ReadonlyMap<string, string>;
 }
 
@@ -51,8 +51,8 @@ function words(seed: number): (length: number) => string {
 }
 
 /**
- * The data directory of a cluster of one, whose log does not go back to the beginning. Its state has one
- * table for each of `rounds`. Every tenth value is stored apart. Some keys were written twice, some deleted.
+ * The data directory of a single-member cluster whose log is truncated. Its state has one table for each of `rounds`.
+ * Every tenth value is stored out of line. Some keys were written twice, and some were deleted.
  */
 async function written(
   t: Test,
@@ -117,14 +117,14 @@ async function written(
     );
     await opened.close();
   }
-  // An opening writes LevelDB's write-ahead file out as a table.
+  // Opening the directory writes LevelDB's WAL file out as a table.
   await (await openDirectory(directory, { replicaId: 1, founding: null })).close();
   return { directory, truth };
 }
 
 const plain = written(t);
 
-/** A copy of a directory that is made once, for tests without special wishes. */
+/** A copy of a directory that is created once, for tests that need only the default options. */
 async function plainCopy(t: Test): Promise<Written> {
   const { directory, truth } = await plain;
   return { directory: copyOf(t, directory), truth };
@@ -165,7 +165,7 @@ async function recovery(t: Test, directory: string): Promise<Recovery> {
   return opened;
 }
 
-/** Makes a new cluster and returns its content, as its replica reads it after a start with all checks. */
+/** Creates a new cluster and returns its content, as read by its replica after a startup with all checks. */
 async function contentOf(
   t: Test,
   opened: Recovery,
@@ -189,7 +189,7 @@ async function contentOf(
 
 const named = ({ plan }: Recovery): string[] => plan.salvaged?.lostKeys.map((key) => text(key)).sort() ?? [];
 
-/** Checks that nothing is there that was not there before, and returns what is missing. */
+/** Asserts that every key found has its original value, and returns the missing keys. */
 function missingIn(
   t: Test,
   found: ReadonlyMap<string, string>,
@@ -200,7 +200,7 @@ function missingIn(
   return [...truth.keys()].filter((key) => !found.has(key)).sort();
 }
 
-t.test('a flipped bit in a value loses that key, and the plan names it', async (t) => {
+t.test('a flipped bit in a value loses that key, and the plan lists it', async (t) => {
   const { directory, truth } = await plainCopy(t);
   const [key, value] = [...truth].find(([, { length }]) => length === 40) as [string, string];
   flip(directory, value);
@@ -216,7 +216,7 @@ t.test('a flipped bit in a value loses that key, and the plan names it', async (
   t.same(missingIn(t, await contentOf(t, opened), truth), [key]);
 });
 
-t.test('a flipped bit in a value stored apart does the same', async (t) => {
+t.test('a flipped bit in an out-of-line value loses that key, and the plan lists it', async (t) => {
   const { directory, truth } = await plainCopy(t);
   const [key, value] = [...truth].find(([, { length }]) => length === 600) as [string, string];
   flip(directory, value, 'values');
@@ -225,11 +225,11 @@ t.test('a flipped bit in a value stored apart does the same', async (t) => {
   t.same(missingIn(t, await contentOf(t, opened), truth), [key]);
 });
 
-t.test('after a flipped bit in a key, the history still names it', async (t) => {
+t.test('a key whose name has a flipped bit is still identified from the history', async (t) => {
   const { directory, truth } = await plainCopy(t);
   const once = [...truth.keys()].filter((each) => Number(each.split('-').at(-1)) % 7 > 0).sort();
   const key = once[100] as string;
-  // LevelDB does not store the start that a key shares with the one before.
+  // LevelDB does not store the prefix that a key shares with the previous key.
   flip(directory, key.slice(3));
   const opened = await recovery(t, directory);
   t.match(opened.plan.salvaged, { keysBefore: truth.size });
@@ -237,7 +237,7 @@ t.test('after a flipped bit in a key, the history still names it', async (t) => 
   t.same(missingIn(t, await contentOf(t, opened), truth), [key]);
 });
 
-t.test('with a damaged head every key is there, but the plan cannot promise that', async (t) => {
+t.test('with a corrupt state head every key is recovered, but the plan cannot guarantee it', async (t) => {
   const { directory, truth } = await plainCopy(t);
   await damageRecord(directory, STATE_HEAD_KEY);
   const opened = await recovery(t, directory);
@@ -249,7 +249,7 @@ t.test('with a damaged head every key is there, but the plan cannot promise that
   t.same(missingIn(t, await contentOf(t, opened), truth), []);
 });
 
-t.test('a damaged history loses nothing of the present', async (t) => {
+t.test('a corrupt history loses no current data', async (t) => {
   const { directory, truth } = await written(t, { unflushed: 3 });
   await damageRecord(directory, await firstOf(directory, KIND_VERSION));
   const opened = await recovery(t, directory);
@@ -260,7 +260,7 @@ t.test('a damaged history loses nothing of the present', async (t) => {
 });
 
 t.test(
-  'in a state with holes sessions have ended, leases begin again, and stored results stay',
+  'in a partially salvaged state, sessions are expired, lease TTLs restart, and stored results are kept',
   async (t) => {
     const leases: number[] = [];
     const { directory, truth } = await written(t, {
@@ -298,7 +298,7 @@ t.test(
   },
 );
 
-t.test('a journal whose last number is lost goes on far above all that are known', async (t) => {
+t.test('a journal whose last index is lost continues far above all known indexes', async (t) => {
   const append = (state: KvState, journal: string) => {
     const success = [{ type: 'append', journal, value: bytes('entry') }] as const;
     return run(state, [{ type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] }]);
@@ -327,13 +327,13 @@ t.test('a journal whose last number is lost goes on far above all that are known
   });
 });
 
-t.test('a key that is lost counts for its token no more', async (t) => {
+t.test('a lost key no longer counts toward the quota of its token', async (t) => {
   const token = tokenIdOf('app');
   const rights = { admin: true, grants: [], endsMs: 0, rate: 0 };
   const asApp = (key: string): Command => ({ type: 'asked', token, command: encodeCommand(put(key, 'x')) });
   const { directory } = await written(t, {
     more: async (state) => {
-      // A configuration counts from 16 slots later on.
+      // A configuration takes effect 16 slots later.
       for (let slot = 0; slot < 16; slot += 1) await run(state, []);
       await run(state, [{ type: 'token-create', origin: NO_ORIGIN, name: 'app', token, rights }]);
       await run(state, [asApp('kept'), asApp('lost')]);
@@ -345,7 +345,7 @@ t.test('a key that is lost counts for its token no more', async (t) => {
   });
 });
 
-t.test('the log is not applied to a state with a hole, and the plan says so', async (t) => {
+t.test('the log is not applied to a state with missing keys, and the plan reports this', async (t) => {
   const { directory, truth } = await written(t, { unflushed: 3 });
   const [key, value] = [...truth].find(([, { length }]) => length === 40) as [string, string];
   flip(directory, value);
@@ -359,7 +359,7 @@ t.test('the log is not applied to a state with a hole, and the plan says so', as
   t.same(missingIn(t, await contentOf(t, opened), truth), [key]);
 });
 
-t.test('a table that is cut short loses only its own keys', async (t) => {
+t.test('a truncated table loses only its own keys', async (t) => {
   const { directory, truth } = await written(t, { rounds: 3 });
   const [oldest] = tables(directory, 'state');
   t.ok(tables(directory, 'state').length > 1);
@@ -370,7 +370,7 @@ t.test('a table that is cut short loses only its own keys', async (t) => {
   t.ok(missing.length > 50 && missing.length < truth.size - 50);
 });
 
-t.test('without the newest table, an earlier state is left', async (t) => {
+t.test('if the newest table is lost, an earlier state is recovered', async (t) => {
   const { directory, truth } = await written(t, { rounds: 3 });
   truncateSync(tables(directory, 'state').at(-1)?.path ?? '', 3000);
   const opened = await recovery(t, directory);
@@ -384,39 +384,44 @@ t.test('without the newest table, an earlier state is left', async (t) => {
   t.ok(missing.length > 50 && missing.length < truth.size - 50);
 });
 
-t.test('bits flipped anywhere add nothing to the state, and no original changes', async (t) => {
-  const { directory, truth } = await written(t, { rounds: 2 });
-  const random = randomFrom(11);
-  for (let round = 1; round <= 5; round += 1) {
-    const copy = copyOf(t, directory);
-    for (let n = 0; n < round; n += 1) {
-      const files = [...tables(copy, 'state'), ...tables(copy, 'values')];
-      const { path, content } = files[Math.floor(random() * files.length)] as (typeof files)[0];
-      flipAt(path, Math.floor(random() * content.length), 1 << Math.floor(random() * 8));
+t.test(
+  'randomly flipped bits add no wrong data to the state, and the originals are not modified',
+  async (t) => {
+    const { directory, truth } = await written(t, { rounds: 2 });
+    const random = randomFrom(11);
+    for (let round = 1; round <= 5; round += 1) {
+      const copy = copyOf(t, directory);
+      for (let n = 0; n < round; n += 1) {
+        const files = [...tables(copy, 'state'), ...tables(copy, 'values')];
+        const { path, content } = files[Math.floor(random() * files.length)] as (typeof files)[0];
+        flipAt(path, Math.floor(random() * content.length), 1 << Math.floor(random() * 8));
+      }
+      const before = tables(copy, 'state');
+      const opened = await recovery(t, copy);
+      t.same(tables(copy, 'state'), before);
+      const { salvaged, nothingLost, recovered } = opened.plan;
+      if (recovered === null) {
+        t.comment(`${round} bits: nothing can be read`);
+        continue;
+      }
+      const missing = missingIn(t, await contentOf(t, opened), truth);
+      t.equal(nothingLost, salvaged === null);
+      if (nothingLost) t.same(missing, []);
+      t.comment(
+        `${round} bits: ${missing.length} of ${truth.size} keys missing, ${salvaged?.lost ?? 0} named`,
+      );
     }
-    const before = tables(copy, 'state');
-    const opened = await recovery(t, copy);
-    t.same(tables(copy, 'state'), before);
-    const { salvaged, nothingLost, recovered } = opened.plan;
-    if (recovered === null) {
-      t.comment(`${round} bits: nothing can be read`);
-      continue;
-    }
-    const missing = missingIn(t, await contentOf(t, opened), truth);
-    t.equal(nothingLost, salvaged === null);
-    if (nothingLost) t.same(missing, []);
-    t.comment(`${round} bits: ${missing.length} of ${truth.size} keys missing, ${salvaged?.lost ?? 0} named`);
-  }
-});
+  },
+);
 
-t.test('no cluster can be made if nothing is left of the state', async (t) => {
+t.test('no cluster can be created if nothing is left of the state', async (t) => {
   const { directory } = await plainCopy(t);
   for (const { path } of tables(directory, 'state')) truncateSync(path, 10);
   const opened = await recovery(t, directory);
   t.match(opened.plan, { nothingLost: false, recovered: null, salvaged: null });
 });
 
-/** Flips a bit in the record. The LevelDB itself stays undamaged. */
+/** Flips a bit in the record. The LevelDB database itself remains intact. */
 async function damageRecord(directory: string, key: Buffer): Promise<void> {
   await inState(directory, async (store) => {
     const value = Buffer.from(store.get(key) ?? '');

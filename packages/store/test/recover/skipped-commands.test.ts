@@ -1,4 +1,4 @@
-/** A recovery from a log that apply fails on: it finds every failing command, and loses nothing else. */
+/** Recovery from a log with commands that fail to apply: it finds every failing command and loses nothing else. */
 import type { LogEntry, Value } from '@kvd/paxos';
 import { type Command, encodeCommand, LEVEL, NO_ORIGIN } from '@kvd/protocol';
 import { ApplyError } from '@kvd/replica';
@@ -52,7 +52,10 @@ function plantInPut(t: Test, error: Error = new RangeError('planted')): void {
   });
 }
 
-/** The directory of a cluster of one. The values are chosen from slot 2 on, and its state has applied slot 1 and `applied` more. */
+/**
+ * The directory of a single-member cluster. The values are chosen from slot 2 on, and its state has applied slot 1 and
+ * `applied` further slots.
+ */
 async function directoryWith(t: Test, values: readonly Value[], applied = 0): Promise<string> {
   const path = join(scratch(t), 'old');
   const directory = await openDirectory(path, { replicaId: 1, founding: '1=127.0.0.1:1' });
@@ -100,7 +103,7 @@ const keysOf = async (state: KvState): Promise<string[]> =>
   (await scanAll(state)).map(({ key }) => text(key));
 const namesOf = ({ plan }: Recovery): string[] => plan.skipped.map(({ slot, part }) => `${slot}:${part}`);
 
-test('every failing command is found; its neighbours, later slots and the session survive', async (t) => {
+test('every failing command is found; its neighbors, later slots and the session survive', async (t) => {
   plantInPut(t);
   const inSession = put('poison-1', 'x', numbered(2));
   const underKey = keyed('order-7', put('poison-2', 'x'));
@@ -147,7 +150,7 @@ test('every failing command is found; its neighbours, later slots and the sessio
   );
 });
 
-test('with tokens on, the idempotency key is fenced for the token that sent the command', async (t) => {
+test('with authentication enabled, the idempotency key is fenced for the token that sent the command', async (t) => {
   plantInPut(t);
   const token = 'ab'.repeat(16);
   const asked = (command: Command): Command => ({ type: 'asked', token, command: encodeCommand(command) });
@@ -198,7 +201,7 @@ test('a failure in advancing the clock loses no command', async (t) => {
   t.equal(state.clusterMs, 700);
 });
 
-test('a slot that fails whatever is skipped is reported as such', async (t) => {
+test('a slot that fails no matter what is skipped is reported as such', async (t) => {
   const directory = await directoryWith(t, [batch([put('a', '1')])]);
   plant(t, 'chain', () => {
     throw new Error('planted');
@@ -209,7 +212,7 @@ test('a slot that fails whatever is skipped is reported as such', async (t) => {
   });
 });
 
-test("a leader's command names its schedule, and deleting that key removes the cause", async (t) => {
+test('a failing queue timer command reports its schedule key, and deleting that key removes the cause', async (t) => {
   const schedule = 'kvd/queue/team/schedule/nightly';
   plant(t, 'tendQueues', (model) => {
     if (model.space.lookup(schedule) !== null) throw new RangeError('planted');
@@ -231,7 +234,7 @@ test("a leader's command names its schedule, and deleting that key removes the c
   t.same(await run(state, [tend]), [{ type: 'done' }]);
 });
 
-test('a skip that fits nothing is refused, and a state that has applied the command keeps it', async (t) => {
+test('a skip that matches no command is rejected, and a state that has already applied the command keeps it', async (t) => {
   const directory = await directoryWith(t, [batch([put('poison', '1')]), batch([put('a', '1')])], 1);
   plantInPut(t);
   await t.rejects(recover(t, directory, { slot: 2, part: 0 }), {
@@ -251,13 +254,13 @@ test('a skip that fits nothing is refused, and a state that has applied the comm
   t.same(await keysOf(await newState(t, recovery)), ['a', 'poison']);
 });
 
-test('a disk failure in apply is no apply failure, and is never skipped', async (t) => {
+test('a disk failure during apply is not an apply failure, and is never skipped', async (t) => {
   const directory = await directoryWith(t, [batch([put('poison', '1')])]);
   plantInPut(t, new StoreError('io', 'the disk failed'));
   await t.rejects(recover(t, directory, 'failing'), { name: 'StoreError', kind: 'io' });
 });
 
-test('a report has neither values nor token ids, and nothing is flushed after the failure', async (t) => {
+test('a failure report contains neither values nor token ids, and nothing is flushed after the failure', async (t) => {
   const token = 'ab'.repeat(16);
   plant(t, 'runPlain', () => void JSON.parse('{"password": hunter2}'));
   for (const command of [

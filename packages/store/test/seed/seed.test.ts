@@ -1,6 +1,6 @@
 /**
- * New clusters made from a state: what their directories hold, what is refused, and what an interruption
- * leaves.
+ * Seeding a new cluster from a state: what its directories contain, what is rejected, and what an interruption leaves
+ * behind.
  */
 import type { Done, SnapshotReader } from '@kvd/replica';
 import { cpSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -25,7 +25,7 @@ const MEMBERS = [3, 1, 2].map((replicaId) => ({
   role: 'voter' as const,
 }));
 
-/** Some values are stored apart. */
+/** Some values are stored out of line. */
 const OPTIONS = { cacheBytes: 1024 * 1024, apartBytes: 8, spanRevisions: 8, versions: 'spans' } as const;
 
 /** Keys with a history, a session, an idempotency key, and a lease with a key. */
@@ -64,7 +64,7 @@ async function opened(t: Test, root: string, replicaId: number): Promise<OpenedD
   return directory;
 }
 
-test('every member gets a directory that names all members and has the same state', async (t) => {
+test('every member gets a directory that lists all members and has the same state', async (t) => {
   const state = await lived();
   const root = join(scratch(t), 'a', 'b');
   const seeded = await seedDirectories(root, await requestOf(state));
@@ -105,7 +105,7 @@ test('every member gets a directory that names all members and has the same stat
   }
 });
 
-test('sessions, idempotency keys and leases continue, but the past cannot be read', async (t) => {
+test('sessions, idempotency keys and leases carry over, but past revisions cannot be read', async (t) => {
   const state = await lived();
   const root = scratch(t);
   const seeded = await seedDirectories(root, await requestOf(state));
@@ -133,7 +133,7 @@ test('sessions, idempotency keys and leases continue, but the past cannot be rea
   await call<void>((done) => copy.scrub(done));
 });
 
-test('an impossible cluster is refused, and nothing is left', async (t) => {
+test('an invalid cluster request is rejected and leaves no files behind', async (t) => {
   const state = await lived();
   const refused = async (
     root: string,
@@ -161,7 +161,7 @@ test('an impossible cluster is refused, and nothing is left', async (t) => {
   t.same(readdirSync(root), ['mine']);
 });
 
-test('nothing is left after a snapshot that breaks off or is altered', async (t) => {
+test('a truncated or corrupted snapshot leaves no files behind', async (t) => {
   const state = await lived();
   const { snapshot } = await requestOf(state);
   const chunks = await readSnapshot(snapshot as SnapshotReader);
@@ -175,13 +175,13 @@ test('nothing is left after a snapshot that breaks off or is altered', async (t)
   }
 });
 
-test('an interrupted directory is set aside by the next start, and founds no cluster', async (t) => {
+test('an incompletely seeded directory is quarantined at the next start, and does not bootstrap a cluster', async (t) => {
   const state = await lived();
   const chunks = await readSnapshot((await requestOf(state)).snapshot as SnapshotReader);
   const root = join(scratch(t), 'new');
   const killed = join(scratch(t), 'killed');
-  // Copies what a crash would leave at each chunk: just begun, half written, and complete except for the
-  // identities.
+  // At each chunk, copies what a crash would leave: just started, half written, or complete except for the identity
+  // files.
   let copies = 0;
   const reader = readerOf(chunks, () => {
     cpSync(root, `${killed}-${copies}`, { recursive: true });

@@ -1,4 +1,7 @@
-/** What commands do to the state: revisions, sessions, idempotency keys, ranges, scans, flushes, hashes. */
+/**
+ * The effects of commands on the state machine: revisions, sessions, idempotency keys, ranges, scans, flushes and
+ * hashes.
+ */
 import type { Configuration, Value } from '@kvd/paxos';
 import {
   type Command,
@@ -47,7 +50,7 @@ import {
   text,
 } from '../helpers.js';
 
-/** Most values of the fuzz are stored apart, some are not. */
+/** Most values in the fuzz test are stored out of line, and some inline. */
 const OPTIONS = {
   cacheBytes: 4000,
   apartBytes: 6,
@@ -66,7 +69,7 @@ const keysOf = (entries: readonly { readonly key: Uint8Array }[]): string[] =>
   entries.map(({ key }) => text(key));
 
 for (const kind of KINDS) {
-  test(`revisions, versions and what a delete counts, on ${kind}`, async (t) => {
+  test(`puts and deletes update revisions and versions, and a delete reports its key count, on ${kind}`, async (t) => {
     const state = new KvState(await freshStore(t, kind), freshState());
     t.same(await one(state, put('a', '1')), { type: 'put', revision: 1 });
     t.same(await run(state, [put('a', '2'), put('b', '3')]), [
@@ -87,7 +90,7 @@ for (const kind of KINDS) {
     t.equal(state.revision, 4);
   });
 
-  test(`a fuzz of puts, deletes, ranges, flushes and reloads agrees with a Map, on ${kind}`, async (t) => {
+  test(`fuzzed puts, deletes, range deletions, flushes and reloads agree with a reference Map, on ${kind}`, async (t) => {
     const seed = Number(process.env.SEED ?? 20_26);
     t.comment(`SEED=${seed}`);
     const random = randomFrom(seed);
@@ -137,7 +140,7 @@ for (const kind of KINDS) {
         await call<void>((done) => state.writeFrozen(done));
       } else if (what === 3 && pick(4) === 0) {
         await call<void>((done) => state.reload(done));
-        // Applies again what the flush did not write.
+        // Reapplies the slots that were not flushed.
         for (let slot = state.appliedThrough; slot < log.length; slot += 1)
           await apply(state, log[slot] ?? { type: 'noop' });
       }
@@ -201,7 +204,7 @@ for (const kind of KINDS) {
   });
 }
 
-test('a key that is put again after a large deletion comes once in a scan', async (t) => {
+test('a key that is put again after a large deletion appears once in a scan', async (t) => {
   const state = createMemoryState();
   const name = (i: number): string => `k${String(i).padStart(3, '0')}`;
   const puts = Array.from({ length: 300 }, (_, i) => put(name(i), '1'));
@@ -215,7 +218,7 @@ test('a key that is put again after a large deletion comes once in a scan', asyn
   }
 });
 
-test('a session expires by cluster time, never early, and the same after a reload', async (t) => {
+test('a session expires by cluster time and never early, also after a reload', async (t) => {
   const state = createMemoryState();
   const idle = await openSession(state, 1_000);
   const busy = await openSession(state, 1_000);
@@ -240,7 +243,7 @@ test('a session expires by cluster time, never early, and the same after a reloa
   t.match(await one(state, { type: 'keep-alive', session: busy }, later), { code: 'KVD_SESSION_EXPIRED' });
 });
 
-test('a session that acknowledges no results is refused before it fills the memory', async (t) => {
+test('a session that acknowledges no results is rejected before it exhausts memory', async (t) => {
   const state = createMemoryState();
   const session = await openSession(state);
   for (let first = 1; first <= SESSION_IN_FLIGHT_MAX; first += 4096) {
@@ -258,7 +261,7 @@ test('a session that acknowledges no results is refused before it fills the memo
   });
 });
 
-test('large results that a client does not acknowledge limit that client, not others', async (t) => {
+test('large unacknowledged results cause backpressure only for the client that owns them', async (t) => {
   const state = createMemoryState();
   const [idle, other] = [await openSession(state), await openSession(state)];
   await run(state, [{ ...put('large', ''), value: Buffer.alloc(60_000) } as Command]);
@@ -301,7 +304,7 @@ test('large results that a client does not acknowledge limit that client, not ot
   t.match(await one(state, readAndPut(idle, sequence + 1)), { type: 'txn', results: [{}, {}] });
 });
 
-test('an Idempotency-Key: the same result, a conflict, and a new key after its time', async (t) => {
+test('an Idempotency-Key returns the same result on retry, conflicts for another command, and is reusable after its TTL', async (t) => {
   const state = createMemoryState();
   t.same(await one(state, keyed('order 1', put('a', '1')), 5), { type: 'put', revision: 1 });
   await flush(state);
@@ -320,7 +323,7 @@ test('an Idempotency-Key: the same result, a conflict, and a new key after its t
   await call<void>((done) => state.scrub(done));
 });
 
-test('a full table of Idempotency-Keys can be loaded again', async (t) => {
+test('a full table of Idempotency-Keys can be reloaded', async (t) => {
   const state = createMemoryState();
   const value = Buffer.alloc(64 * 1024 - 1_000);
   await run(state, [{ ...put('large', ''), value } as Command]);
@@ -354,7 +357,7 @@ test('a full table of Idempotency-Keys can be loaded again', async (t) => {
   );
 });
 
-test('one large result of a session does not fill the memory under many Idempotency-Keys', async (t) => {
+test('one large session result cannot exhaust memory by being stored under many Idempotency-Keys', async (t) => {
   const state = createMemoryState();
   const session = await openSession(state);
   await run(state, [{ ...put('large', ''), value: Buffer.alloc(60_000) } as Command]);
@@ -377,7 +380,7 @@ test('one large result of a session does not fill the memory under many Idempote
   t.same(await one(state, keyed('1201', txn)), first, 'but the session has the result');
 });
 
-test('a request about an outcome is refused under an Idempotency-Key', async (t) => {
+test('an outcome query with an Idempotency-Key is rejected', async (t) => {
   const state = createMemoryState();
   await one(state, keyed('done', put('a', '1')));
   const about = (key: string): Command => ({ type: 'keyed-outcome', idempotencyKey: bytes(key) });
@@ -396,7 +399,7 @@ test('a request about an outcome is refused under an Idempotency-Key', async (t)
   t.equal(state.contentHash, before);
 });
 
-test('a retry of a range deletion gets its answer, even beside too many others', async (t) => {
+test('a retried range deletion gets its stored result, even in a batch with too many other range deletions', async (t) => {
   const state = createMemoryState();
   const session = await openSession(state);
   await one(state, put('x1', ''));
@@ -425,14 +428,14 @@ test('a transaction stops reading when its results become too large', async (t) 
   );
 });
 
-test('an error under an Idempotency-Key is not kept, so the key is free for another try', async (t) => {
+test('an error is not stored under an Idempotency-Key, so the key can be used for another attempt', async (t) => {
   const state = createMemoryState();
   const command = put('a', '1', { session: 77, sequence: 1, lowestUnanswered: 1 });
   t.match(await one(state, keyed('k', command)), { code: 'KVD_SESSION_EXPIRED' });
   t.same(await one(state, keyed('k', put('a', '1'))), { type: 'put', revision: 1 });
 });
 
-test('a range deletion sees what earlier commands of its own batch did, in memory and on disk', async (t) => {
+test('a range deletion sees the effects of earlier commands in its batch, and keys in memory and on disk', async (t) => {
   const state = createMemoryState();
   await run(state, [put('a1', ''), put('a2', ''), put('a3', ''), put('b', '')]);
   await flush(state);
@@ -453,7 +456,7 @@ test('a range deletion sees what earlier commands of its own batch did, in memor
   t.same(await one(state, delRange('b', 'a')), { type: 'deleted', revision: 13, deleted: 0 });
 });
 
-test('a range deletion is complete even if a flush ends between prepare and apply', async (t) => {
+test('a range deletion is complete even if a flush finishes between prepare and apply', async (t) => {
   const state = createMemoryState();
   await run(state, [put('a', ''), put('b', '')]);
   state.freeze();
@@ -482,7 +485,7 @@ test('a range with too many keys is refused, and nothing in it is deleted', asyn
   t.match(await one(state, delRange('k1', 'k2')), { type: 'deleted' });
 });
 
-test('a page of a scan is limited by entries, bytes and its limit, and says where the next one begins', async (t) => {
+test('a scan page is bounded by entries, bytes and the requested limit, and returns the start of the next page', async (t) => {
   const state = createMemoryState();
   const big = 'x'.repeat(300_000);
   await run(state, [put('a', big), put('b', big), put('c', big)]);
@@ -503,7 +506,7 @@ test('a page of a scan is limited by entries, bytes and its limit, and says wher
   t.match(await scanPage(state, { countOnly: true }), { count: 5, entries: [], next: null, revision: 5 });
 });
 
-test('a scan covers what is in memory in parts, if that is much', async (t) => {
+test('a scan over many unflushed keys is split into several pages', async (t) => {
   const state = createMemoryState();
   const names = Array.from({ length: 9_000 }, (_, i) => `k${String((i * 7_919) % 9_000).padStart(4, '0')}`);
   const [onDisk, inMemory] = [names.slice(0, 3_000), names.slice(2_000)];
@@ -543,7 +546,7 @@ test('a scan covers what is in memory in parts, if that is much', async (t) => {
   t.strictSame(shown(backwards.reverse()), expected);
 });
 
-test('a scan shows the state at the time of its call', async (t) => {
+test('a scan is a snapshot of the state at the time of the call', async (t) => {
   const state = createMemoryState();
   await run(state, [put('a', '1'), put('c', '1')]);
   await flush(state);
@@ -580,7 +583,7 @@ function proposedBy(counter: number, replicaId: number, key: string, clusterMs: 
   };
 }
 
-test('a batch of an overtaken leader does nothing on any replica', async (t) => {
+test('a batch from a superseded leader has no effect on any replica', async (t) => {
   const state = createMemoryState();
   t.strictSame(state.leader, NO_LEADER);
   t.equal((await apply(state, proposedBy(5, 2, 'a', 100))).length, 1);
@@ -626,7 +629,7 @@ test('an older batch without a ballot is applied', async (t) => {
   t.match(state, { clusterMs: 200, leader: { counter: 5, replicaId: 2 } });
 });
 
-test('slots out of order are a bug', async (t) => {
+test('applying slots out of order fails an assertion', async (t) => {
   const state = createMemoryState();
   t.throws(() => state.apply(2, { type: 'noop' }), /S6/);
   await apply(state, { type: 'noop' });
@@ -657,7 +660,7 @@ test('configurations are kept as long as S9 requires', async (t) => {
   t.same(slots(), [3]);
 });
 
-test('a command above the level of its slot does nothing', async (t) => {
+test('a command that needs a higher cluster version than its slot has is rejected without effect', async (t) => {
   const old = { ...DEFAULT_STATE_OPTIONS, level: 0 };
   const states = [createMemoryState(), createMemoryState(scheduleMicrotask, old)];
   const raised = (replaces: number, level: number): Value => ({
@@ -703,7 +706,7 @@ test('a command above the level of its slot does nothing', async (t) => {
   t.same(new Set(told[0]), new Set(['KVD_LEVEL_TOO_LOW']));
 });
 
-test('after a crash between freeze and writeFrozen the last flush counts', async (t) => {
+test('after a crash between freeze and writeFrozen, the state is that of the last flush', async (t) => {
   const content = new MemoryContent();
   content.apply(formatStateOps());
   const store = new MemoryStore(content);
@@ -719,7 +722,7 @@ test('after a crash between freeze and writeFrozen the last flush counts', async
   t.equal(text(after.get(bytes('a'))?.value ?? bytes('')), '1');
 });
 
-test('reads work after a failed flush, and writes after a reload', async (t) => {
+test('after a failed flush, reads still work, and writes work again after a reload', async (t) => {
   const content = new MemoryContent();
   content.apply(formatStateOps());
   const state = new KvState(new MemoryStore(content), freshState());
@@ -741,7 +744,7 @@ test('reads work after a failed flush, and writes after a reload', async (t) => 
   t.equal(state.durableThrough, 1);
 });
 
-test('a damaged record is an error for its readers, and the scrub finds it', async (t) => {
+test('reading a corrupt record fails, and the scrub detects it', async (t) => {
   const content = new MemoryContent();
   content.apply(formatStateOps());
   const state = new KvState(new MemoryStore(content), freshState());
@@ -765,7 +768,7 @@ test('a damaged record is an error for its readers, and the scrub finds it', asy
   );
 });
 
-test('a slot that was applied only in part is never flushed', async (t) => {
+test('a partially applied slot is never flushed', async (t) => {
   const content = new MemoryContent();
   content.apply(formatStateOps());
   const state = new KvState(new MemoryStore(content), freshState());

@@ -1,8 +1,8 @@
-/** The cache of records: whatever it returns is true, it keeps records in use, and its memory is limited. */
+/** The record cache: it never returns wrong data, it retains hot records, and its memory is bounded. */
 import { test } from 'tap';
 import { RecordCache } from '../../src/running/state/record-cache.js';
 
-/** Returns a random generator that repeats its numbers for a seed, so that a failure can be repeated. */
+/** Returns a seeded random number generator, so that a failure can be reproduced. */
 function numbers(seed: number): (below: number) => number {
   let state = seed;
   return (below) => {
@@ -26,7 +26,7 @@ for (const bytes of [0, 100, 4096, 64 * 1024, 1024 * 1024]) {
       const i = pick(300);
       const key = keyOf(i);
       if (pick(3) === 0) {
-        // Some records have one length, some are absent, some are larger than a segment of the small caches.
+        // Some records share the same length, some are absent, and some are larger than a segment of the small caches.
         const lengths = [50, 50, 50, 0, 51, pick(2000)];
         const length = lengths[pick(lengths.length)] as number;
         const record = pick(10) === 0 ? null : recordOf(i, step, length);
@@ -47,7 +47,7 @@ for (const bytes of [0, 100, 4096, 64 * 1024, 1024 * 1024]) {
   });
 }
 
-test('a record that was returned stays as it was when its entry is overwritten', async (t) => {
+test('a returned record is unchanged when its cache entry is overwritten', async (t) => {
   const cache = new RecordCache(64 * 1024);
   cache.set('a', Buffer.from('before'));
   const given = cache.get('a');
@@ -56,7 +56,7 @@ test('a record that was returned stays as it was when its entry is overwritten',
   t.equal(cache.get('a')?.toString(), 'behind');
 });
 
-test('a record that is too large is not kept, and replaces the one before it', async (t) => {
+test('a record that is too large is not cached, and invalidates the previous one', async (t) => {
   const cache = new RecordCache(8 * 1024);
   cache.set('a', Buffer.from('small'));
   cache.set('a', Buffer.alloc(2000));
@@ -70,7 +70,7 @@ test('keys that differ in one byte, or in length, are different keys', async (t)
   for (const key of keys) t.equal(cache.get(key)?.toString('latin1'), `of ${key.length} ${key}`);
 });
 
-test('records that are read stay while other keys come and go', async (t) => {
+test('frequently read records stay cached while other keys are evicted', async (t) => {
   const cache = new RecordCache(256 * 1024);
   const hot = Array.from({ length: 100 }, (_, i) => `hot ${i}`);
   for (const key of hot) cache.set(key, Buffer.alloc(100));
@@ -82,12 +82,12 @@ test('records that are read stay while other keys come and go', async (t) => {
     misses += 1;
     cache.set(key, Buffer.alloc(100));
   }
-  // The first entries are gone. A full set drops its oldest entry, which may once be a key in use.
+  // The first entries have been evicted. A full set evicts its oldest entry, which may occasionally be a hot key.
   t.ok(misses < 500, `${misses} of 50,000 reads of hot keys missed`);
   t.equal(cache.get('cold 0'), undefined);
 });
 
-test('the cache uses nearly all its room, and does not grow further', async (t) => {
+test('the cache uses nearly all of its capacity, and does not grow further', async (t) => {
   const bytes = 4 * 1024 * 1024;
   const cache = new RecordCache(bytes);
   const record = Buffer.alloc(141);

@@ -1,4 +1,4 @@
-/** Snapshots: installed, cut short, altered, interrupted, overtaken. */
+/** Snapshot installation: complete, truncated, corrupted, interrupted and superseded snapshots. */
 import type { SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
 import { createMemoryState, KvState, MemoryContent, MemoryStore } from '../../src/index.js';
@@ -6,7 +6,7 @@ import { formatStateOps, freshState } from '../../src/running/state/state-loader
 import { bytes, call, flush, install, keyed, put, readSnapshot, run, scanAll, text } from '../helpers.js';
 import { freshStore } from '../fresh-store.js';
 
-/** Some values are stored apart. */
+/** Some values are stored out of line. */
 const OPTIONS = { cacheBytes: 1024 * 1024, apartBytes: 9, spanRevisions: 8, versions: 'spans' } as const;
 
 interface Rig {
@@ -41,7 +41,7 @@ async function snapshotOf(state: KvState): Promise<{ readonly slot: number; read
   return { slot: reader.slot, chunks: await readSnapshot(reader) };
 }
 
-/** Everything that a state shows, for comparison. */
+/** The observable contents of a state, for comparison. */
 async function contents(state: KvState): Promise<unknown> {
   const { appliedThrough, revision, clusterMs, stateHash, contentHash } = state;
   const entries = (await scanAll(state)).map((found) => [
@@ -52,7 +52,7 @@ async function contents(state: KvState): Promise<unknown> {
   return { appliedThrough, revision, clusterMs, stateHash, contentHash, entries };
 }
 
-test('a snapshot installed on another disk is the same state, with all stored results', async (t) => {
+test('a snapshot installed on another disk yields the same state, with all stored results', async (t) => {
   const { state } = rig();
   await lived(state);
   const { slot, chunks } = await snapshotOf(state);
@@ -185,7 +185,7 @@ test('a crash at any write of an install leaves the old state or the new one', a
     await run(other, [put('mine', '1')]);
     await flush(other);
     expected.old = JSON.stringify(await contents(other));
-    // The process dies while write number `writes` of the install is under way.
+    // The process crashes while write number `writes` of the install is in flight.
     let left = writes;
     const store: { current: MemoryStore | null } = { current: null };
     const dying = new MemoryStore(content, (task, kind) => {
@@ -215,7 +215,7 @@ test('a crash at any write of an install leaves the old state or the new one', a
   t.same([...seen].sort(), ['new', 'old']);
 });
 
-test('an install that began before a reload or another install is void', async (t) => {
+test('an install that began before another install completed cannot finish', async (t) => {
   const { state } = rig();
   await lived(state);
   const { slot, chunks } = await snapshotOf(state);

@@ -1,4 +1,4 @@
-/** A state in two databases: a batch is there completely or not at all, wherever a crash interrupts it. */
+/** A state stored in two databases: a batch is atomic, wherever a crash interrupts it. */
 import type { Done } from '@kvd/replica';
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
@@ -31,10 +31,10 @@ import { bytes, call, randomFrom, scratch } from '../helpers.js';
 
 const OUTDATED_MAX = 5;
 const GENERATION = 1;
-/** The generation of an install that never ends. Its values are put and removed again. */
+/** The generation of an install that never finishes. Its values are written and removed again. */
 const OTHER = 9;
 
-/** A disk with a thread of its own: it does one thing after the other, and calls back later. */
+/** Simulates a disk with its own thread: it runs one task at a time, and invokes callbacks later. */
 class Tasks {
   private readonly queues = {
     read: [] as (() => void)[],
@@ -47,7 +47,7 @@ class Tasks {
   readonly add = (task: () => void, kind: 'read' | 'write' | 'heard'): void =>
     void this.queues[kind].push(task);
 
-  /** Does one thing. Returns false if there is nothing to do. */
+  /** Runs one task. Returns false if there is none. */
   step(): boolean {
     const busy = Object.values(this.queues).filter((queue) => queue.length > 0);
     const task = busy[Math.floor(this.random() * busy.length)]?.shift();
@@ -56,7 +56,7 @@ class Tasks {
   }
 }
 
-/** Makes a store call its writers back some time after their writes are on the disk. */
+/** Delays a store's write callbacks until some time after the writes are on disk. */
 function unheard(store: MemoryStore, tasks: Tasks): MemoryStore {
   const later =
     (done: Done<void>): Done<void> =>
@@ -72,7 +72,7 @@ function unheard(store: MemoryStore, tasks: Tasks): MemoryStore {
   return store;
 }
 
-/** What a batch leaves: records and values by their disk keys. */
+/** The expected state after a batch: records and values by their disk keys. */
 interface Model {
   readonly revision: number;
   readonly pairs: ReadonlyMap<string, string>;
@@ -80,7 +80,7 @@ interface Model {
   readonly others: ReadonlySet<string>;
 }
 
-/** Several processes, one after the other, on the same disk. */
+/** Successive processes that use the same disk. */
 class Lives {
   readonly records = new MemoryContent();
   readonly values = new MemoryContent();
@@ -203,7 +203,7 @@ class Lives {
     };
     const revision = last + this.draw(4);
     for (let at = last + 1; at <= revision; at += 1) {
-      // A value that an earlier process wrote for a revision may not be in this one's.
+      // A revision for which an earlier process wrote a value may have no value in this process.
       if (this.random() < 0.3) continue;
       put(this.stub(at));
       put(this.value(GENERATION, at));
@@ -237,7 +237,9 @@ class Lives {
     return !this.models.has(this.acknowledged + 1);
   }
 
-  /** Checks that the store shows what one of the batches left, and not an older one than was answered. */
+  /**
+   * Checks that the store shows the state after one of the batches, and not one older than the last acknowledged batch.
+   */
   async check(): Promise<void> {
     const store = this.current();
     const { head, reader } = consistentRange(store);
@@ -274,7 +276,7 @@ class Lives {
       if (!othersSeen.has(key)) throw new Error('a value of the other generation is gone');
   }
 
-  /** Checks that values without a record are deleted in the end. */
+  /** Checks that values without a record are eventually deleted. */
   checkLeftovers(): void {
     const model = this.model(this.acknowledged);
     const physical = this.values.keys().filter((key) => key.readUInt32BE(1) === GENERATION);
@@ -314,7 +316,7 @@ function same(found: readonly string[], wanted: readonly string[], what: string)
   throw new Error(`${what}: found\n${found.join('\n')}\nwanted\n${wanted.join('\n')}`);
 }
 
-test('a batch is there completely or not at all, for readers and after crashes at any point', async (t) => {
+test('a batch is atomic, for readers and after a crash at any point', async (t) => {
   const first = Number(process.env.SEED ?? 1);
   const seeds = process.env.SEED === undefined ? 250 : 1;
   const seen = { unfinished: 0, swept: 0, midway: 0, landed: 0 };
@@ -346,7 +348,7 @@ test('a batch is there completely or not at all, for readers and after crashes a
 
 const SMALL = { writeBufferBytes: 128 * 1024, cacheBytes: 0, compression: false };
 
-/** A state on LevelDB that reclaims the room of values much earlier than usual. */
+/** A state on LevelDB that reclaims the disk space of deleted values much earlier than usual. */
 async function openSmall(path: string): Promise<{ store: StateStore; valuesBytes: () => Promise<number> }> {
   const options = { ...SMALL, createIfMissing: true };
   const values = await LevelStore.open(join(path, 'values'), { ...options, tableBytes: 128 * 1024 });
@@ -362,7 +364,7 @@ async function openSmall(path: string): Promise<{ store: StateStore; valuesBytes
   return { store, valuesBytes: () => call<number>((done) => values.bytes(null, done)) };
 }
 
-test('the room of deleted values is reclaimed, also after a restart', async (t) => {
+test('the disk space of deleted values is reclaimed, also after a restart', async (t) => {
   const path = scratch(t);
   const [kept, perBatch, lives, batches] = [200, 25, 3, 40];
   const written = lives * batches * perBatch * 10_000;
@@ -385,7 +387,7 @@ test('the room of deleted values is reclaimed, also after a restart', async (t) 
       }
       ops.push(headOf(batch, revision));
       await call<void>((done) => store.batch(ops, done));
-      // Compaction has a thread of its own, which may have to wait on a busy machine.
+      // Compaction runs in its own thread, which may be delayed on a busy machine.
       for (let wait = 0; wait < 100 && (await valuesBytes()) >= bound; wait += 1)
         await new Promise((soon) => setTimeout(soon, 20));
       most = Math.max(most, await valuesBytes());
@@ -394,7 +396,7 @@ test('the room of deleted values is reclaimed, also after a restart', async (t) 
   }
   t.ok(most < bound, `${most} bytes at most of ${written}`);
 
-  // Nothing more is written, but the remaining outdated values must be deleted all the same.
+  // Nothing more is written, but the remaining outdated values must still be deleted.
   const { store, valuesBytes } = await openSmall(path);
   const rest = Array.from({ length: kept }, (_, i) => goneAt(revision - i));
   await call<void>((done) => store.batch(rest, done));
@@ -409,7 +411,7 @@ test('the room of deleted values is reclaimed, also after a restart', async (t) 
   await call<void>((done) => values.close(done));
 });
 
-test('the database of values must exist even if all values were deleted', async (t) => {
+test('the values database must exist even if all values were deleted', async (t) => {
   const path = scratch(t);
   const { store } = await openSmall(path);
   const [first, second] = [1, 2].map((revision) => stateKey(GENERATION, valueKey(bytes('key'), revision)));
@@ -446,7 +448,7 @@ test('the database of values must exist even if all values were deleted', async 
   t.strictSame(asked, [false]);
 });
 
-test('a damaged note about deleted room has no effect, one about the last value costs the state', async (t) => {
+test('a corrupt dead-bytes record is ignored, but a corrupt last-value record makes the state unusable', async (t) => {
   const path = scratch(t);
   const value = randomBytes(1000);
   const keyOf = (revision: number): Buffer => stateKey(GENERATION, valueKey(bytes('key'), revision));

@@ -1,4 +1,4 @@
-/** The directory and the state of a witness, which is as far as its log is on disk. */
+/** The data directory and the state of a witness, whose durable position is that of its log on disk. */
 import type { Configuration, ConfigurationAt, LogEntry, Value } from '@kvd/paxos';
 import type { Done, SnapshotReader } from '@kvd/replica';
 import { existsSync, readFileSync } from 'node:fs';
@@ -34,7 +34,7 @@ const ALPHA = 4;
 const NOOP: Value = { type: 'noop' };
 const REFUSED = { code: 'KVD_UNAVAILABLE', message: 'a witness keeps no state' };
 
-/** Opens the directory as a start of kvd does. The one before was closed, or its process died. */
+/** Opens the directory as kvd does at startup. The previous instance was closed, or its process crashed. */
 type Open = (witness?: boolean) => Promise<OpenedDirectory>;
 
 function asked(witness: boolean | undefined): { readonly witness?: boolean } {
@@ -74,7 +74,7 @@ function witnessOf({ state }: OpenedDirectory): WitnessState {
   throw new Error('the directory keeps a state');
 }
 
-/** Slots `from` to `through` accepted and, except for the mark, chosen. */
+/** Accepts slots `from` to `through`, and records the slots through `mark` as chosen. */
 async function accept(
   { log }: OpenedDirectory,
   from: number,
@@ -117,7 +117,7 @@ for (const [kind, opener] of [
     await second.close();
   });
 
-  test(`a witness refuses the directory of another replica, and the other way round, on ${kind}`, async (t) => {
+  test(`a witness refuses the directory of a non-witness replica, and vice versa, on ${kind}`, async (t) => {
     const { open } = opener(t);
     for (const witness of [true, false]) {
       const mine = opener(t);
@@ -137,7 +137,7 @@ for (const [kind, opener] of [
   });
 }
 
-test('a witness has no state/, and only its identity file says so', async (t) => {
+test('a witness has no state/ directory, and only its identity file marks it as a witness', async (t) => {
   const path = join(scratch(t), 'data');
   await (await openDirectory(path, { ...REQUEST, witness: true })).close();
   t.notOk(existsSync(join(path, 'state')));
@@ -150,7 +150,7 @@ test('a witness has no state/, and only its identity file says so', async (t) =>
   t.throws(() => decodeIdentity(text.replace('"witness":true,', '')), /fails its checksum/);
 });
 
-test('a witness with a damaged log begins again as a witness, without a vote', async (t) => {
+test('a witness with a corrupt log starts over as a witness, without a vote', async (t) => {
   const { disk, open } = inMemory();
   const first = await open(true);
   await accept(first, 1, 5);
@@ -179,7 +179,7 @@ test('a witness skips slots in order, with an error for each command', async (t)
   t.same(state.dueLeases(1e12, 10), []);
 });
 
-test('a witness answers no reads and gives no snapshot', async (t) => {
+test('a witness serves neither reads nor snapshots', async (t) => {
   const { state } = await witness();
   await run(state, [put('a', '1')]);
   const stale = { timeoutMs: 1000, consistency: 'stale' as const };
@@ -274,7 +274,7 @@ test('the state has the configurations that S9 requires', async (t) => {
   t.same(slotsOf(state.configurations), [5, 10, 12]);
 });
 
-test('a witness skips to a snapshot that has only a head, and takes its configurations from the log', async (t) => {
+test('a witness skips ahead to a head-only snapshot, and takes its configurations from the log', async (t) => {
   const opened = await witness();
   const { log, state } = opened;
   state.apply(1, change(0));
@@ -290,7 +290,7 @@ test('a witness skips to a snapshot that has only a head, and takes its configur
   t.same(slotsOf(state.configurations), [990, 999, 1001]);
 });
 
-test('a skip that did not reach the log is void', async (t) => {
+test('a skip that was not persisted in the log is undone by a crash or a reload', async (t) => {
   const { disk, open } = inMemory();
   const first = await open(true);
   await accept(first, 1, 3);

@@ -1,4 +1,4 @@
-/** Single inputs that once made apply, a restart or a reader fail, outside of queue records. */
+/** Regression tests: individual inputs, other than queue records, that caused apply, a restart or a reader to fail. */
 import {
   type Command,
   decodeCommand,
@@ -27,16 +27,13 @@ async function applyAndRestart(replicas: Replicas, command: Uint8Array): Promise
   return result?.type;
 }
 
-t.test(
-  'a replica restarts with a kept result whose job ids take three bytes for each character',
-  async (t) => {
-    const success = Array.from({ length: 160 }, (_, i) =>
-      op.enqueue('q', 1, { id: `${i}${'名'.repeat(340)}` }),
-    );
-    const command = keyed('k', { type: 'txn', origin, compares: [], success, failure: [] });
-    t.equal(await applyAndRestart(await Replicas.start(JOBS_LEVEL, false), encodeCommand(command)), 'txn');
-  },
-);
+t.test('a replica restarts with a stored result whose job ids take three bytes per character', async (t) => {
+  const success = Array.from({ length: 160 }, (_, i) =>
+    op.enqueue('q', 1, { id: `${i}${'名'.repeat(340)}` }),
+  );
+  const command = keyed('k', { type: 'txn', origin, compares: [], success, failure: [] });
+  t.equal(await applyAndRestart(await Replicas.start(JOBS_LEVEL, false), encodeCommand(command)), 'txn');
+});
 
 t.test(
   'the history can be read across a revision in which a queue removed the only key that was put',
@@ -52,7 +49,7 @@ t.test(
 );
 
 t.test(
-  'a token that never ends in practice is created while the wall clock is behind cluster time',
+  'a token with a far-future expiry can be created while the wall clock is behind cluster time',
   async (t) => {
     const replicas = await Replicas.start(JOBS_LEVEL, false);
     replicas.wallMs = 1;
@@ -69,7 +66,7 @@ t.test(
 );
 
 t.test(
-  'a name that only a newer version of Unicode has is refused as a request, but applied and loaded',
+  'a name that is valid only in a newer Unicode version is rejected in a request, but is applied from the log and loaded',
   async (t) => {
     const unassigned = '\u{50000}';
     const create = (name: string): Command =>

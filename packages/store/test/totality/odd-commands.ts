@@ -1,4 +1,4 @@
-/** Generators of every type of command, with every field at the extremes that the codec admits. */
+/** Generators for every command type, with every field at the extremes that the codec accepts. */
 import {
   type Command,
   type Compare,
@@ -133,7 +133,7 @@ const rangeCompare: fc.Arbitrary<RangeCompare> = fc.oneof(
 const always = (success: fc.Arbitrary<readonly TxnOperation[]>) =>
   commandOf('txn', { origin, compares: one([]), success, failure: one([]) });
 
-/** As many operations as fit, each with a long name, so that the result is as large as it gets. */
+/** As many operations as fit, each with a long name, to make the result as large as possible. */
 const longTxn = always(
   fc.tuple(one('i', 'é', '名'), one(20, 160, 1_024), flag).map(([letter, count, isJob]) =>
     Array.from({ length: count }, (_, i): TxnOperation => {
@@ -255,13 +255,13 @@ const plainCommand = fc.oneof(
   { weight: 1, arbitrary: longTxn },
 );
 
-/** A command as it lies in the log. */
+/** A command as it is stored in the log. */
 export interface LoggedCommand {
   readonly command: Command;
   readonly bytes: Uint8Array;
 }
 
-/** A command that the codec admits: with or without a note, an idempotency key and a token around it. */
+/** A command that the codec accepts, wrapped in a token and optionally in a note and an idempotency key. */
 export const loggedCommand: fc.Arbitrary<LoggedCommand> = fc
   .record({
     command: plainCommand,

@@ -7,7 +7,7 @@ const utf8 = (text: string): string => Buffer.from(text).toString('latin1');
 const nested = (depth: number): string => '['.repeat(depth) + ']'.repeat(depth);
 const digits = (number: number): string => String(number).padStart(16, '0');
 
-/** Mostly `usual`, so that the odd value meets a state in which it matters. */
+/** Generates mostly `usual` values, so that an odd value is applied to a state in which it matters. */
 export function mostly<T>(usual: fc.Arbitrary<T>, odd: fc.Arbitrary<T>, weight = 3): fc.Arbitrary<T> {
   return fc.oneof({ arbitrary: usual, weight }, { arbitrary: odd, weight: 1 });
 }
@@ -95,7 +95,7 @@ const RECORDS: Readonly<Record<string, readonly string[]>> = {
 
 const fragment = fc.constantFrom(...FRAGMENTS);
 
-/** An object with these fields, of which some have a wrong value, and sometimes further ones. */
+/** An object with these fields, some of which have a wrong value, and sometimes with extra fields. */
 function recordWith(names: readonly string[]): fc.Arbitrary<string> {
   const field = (name: string) =>
     mostly(fc.constantFrom(...(FIELDS[name] ?? [])), fragment, 4).map((json) => `"${name}":${json}`);
@@ -183,7 +183,7 @@ const number = fc.constantFrom(
 const rank = fc.constantFrom('', '', '+000000-', ':999999-');
 const workerName = mostly(fc.constantFrom('w', 'v'), oddPart, 6);
 
-/** The key made of these parts, cut to the longest one. */
+/** The key made of these parts, truncated to the maximum key length. */
 function keyOf(...parts: readonly (string | fc.Arbitrary<string>)[]): fc.Arbitrary<Buffer> {
   const each = parts.map((part) => (typeof part === 'string' ? fc.constant(part) : part));
   return fc.tuple(...each).map((texts) => latin1(texts.join('').slice(0, KEY_BYTES_MAX)));
@@ -199,7 +199,7 @@ const entry = (key: fc.Arbitrary<Buffer>, value = anyValue) => fc.record({ key, 
 const KINDS_OF_JOB = ['tries', 'error', 'scheduled', 'step', 'started', 'crashes', 'unknown'];
 const contender = fc.constantFrom(digits(1), `${digits(2)}-0`, `${digits(3)}-${'9'.repeat(400)}`, '-shared');
 
-/** A key of any kind under `kvd/`, with a value that is close to what belongs there, or far from it. */
+/** A key of any kind under `kvd/`, with a value that is either nearly valid for it or arbitrary. */
 export const reservedEntry = fc.oneof(
   ...['job', 'running', 'failed', 'done', 'notes', 'schedule', 'schedule'].map((kind) =>
     entry(inQueue(`${kind}/`, idPart), likeRecord(kind)),

@@ -1,4 +1,4 @@
-/** Calls every reader of a state, and sends each answer through the codec as a replica would. */
+/** Calls every read method of a state, and passes each response through the codec as a replica would. */
 import { createHash } from 'node:crypto';
 import {
   CLIENT_FRAME_BYTES_MAX,
@@ -53,8 +53,9 @@ async function eachPage<Position>(first: Position, read: (at: Position) => Promi
 }
 
 /**
- * Reads all there is. Returns a digest of the answers about the present state for each reader, to compare replicas.
- * @throws if a reader fails with anything but a documented refusal, or a listing does not end
+ * Reads the entire state. Returns, for each reader, a digest of its responses about the current state, for comparing
+ * replicas.
+ * @throws if a reader fails with anything but a documented refusal, or a listing does not terminate
  */
 export async function readEverything(state: KvState, wallMs: number): Promise<Record<string, string>> {
   const digests: Record<string, string> = {};

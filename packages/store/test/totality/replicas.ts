@@ -24,7 +24,7 @@ import { LEASE, WORKER_TOKEN } from './odd-commands.js';
 import { START_MS } from './odd-values.js';
 import { deliver, deliverEvents, readEverything } from './readers.js';
 
-/** Processor time, so that a busy machine does not matter. The slowest generated slot takes a tenth of this. */
+/** CPU time, so that a busy machine does not matter. The slowest generated slot takes a tenth of this. */
 const SLOT_CPU_MS_MAX = 3_000;
 /** About a seventh of Node's default stack. */
 const FRAMES_LEFT = 1_500;
@@ -39,7 +39,7 @@ const txn = (...success: readonly ReturnType<(typeof op)['put' | 'enqueue' | 'ap
   failure: [],
 });
 
-/** A session, a lease, a token of few permissions, a journal, and a queue with a running and a waiting job. */
+/** A session, a lease, a token with few permissions, a journal, and a queue with a running and a waiting job. */
 const PRELUDE: readonly Command[] = [
   { type: 'open-session' },
   {
@@ -135,7 +135,10 @@ export class Replicas {
     return this.apply({ type: 'batch', bytes });
   }
 
-  /** Proposes what a leader would by itself. `nextMs` stands for the next time of every schedule that is due. */
+  /**
+   * Proposes the housekeeping commands that a leader would. `nextMs` is used as the next run time of every schedule
+   * that is due.
+   */
   async housekeep(nextMs: number): Promise<void> {
     const { first, clusterMs, wallMs } = this;
     const { queues, schedules } = first.queuesToTend({ clusterMs, wallMs });
@@ -152,7 +155,7 @@ export class Replicas {
     );
   }
 
-  /** The second replica drops its memory and loads its disk. */
+  /** The second replica discards its in-memory state and reloads from disk. */
   async restart(): Promise<void> {
     await flush(this.twin);
     await call<void>((done) => this.twin.reload(done));

@@ -1,6 +1,7 @@
 /**
- * Apply is total: no command and no value makes it throw, stall or differ between replicas, and every reader answers
- * afterwards. KVD_TEST_SEED=… repeats a run, and KVD_TOTALITY_RUNS=… sets the number of logs for each cluster version.
+ * Property test that apply is total: no command and no value makes it throw, stall or diverge between replicas, and
+ * every kind of read still succeeds afterwards. KVD_TEST_SEED=… repeats a run, and KVD_TOTALITY_RUNS=… sets the number
+ * of logs for each cluster version.
  */
 import { randomInt } from 'node:crypto';
 import { inspect } from 'node:util';
@@ -35,7 +36,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 3, arbitrary: fc.record({ type: fc.constantFrom('restart', 'restart', 'replace', 'upgrade') }) },
 );
 
-/** Prints a failing log with its large values cut short. */
+/** Prints a failing log with its large values truncated. */
 function printable(steps: readonly Step[]): readonly Step[] {
   const shorten = (_: string, value: unknown): unknown => {
     if (typeof value === 'bigint') return `${value}n`;
@@ -65,7 +66,7 @@ async function replay(level: number, withAuth: boolean, steps: readonly Step[]):
     else await replicas[each.type]();
   }
   await replicas.restart();
-  // A new schedule first gets its time, and then adds a job.
+  // The first pass gives a new schedule its due time; the second adds a job.
   await replicas.housekeep(replicas.wallMs);
   await replicas.housekeep(replicas.wallMs + 1);
   await replicas.compareReads();
@@ -79,7 +80,7 @@ t.test('the second replica has so little stack that recursion on user data would
 
 for (const level of [JOBS_LEVEL, LEVEL])
   t.test(
-    `at cluster version ${level}, any log is applied alike and can be read`,
+    `at cluster version ${level}, any log is applied identically on the replicas, and the state is readable`,
     { timeout: 0 },
     async (t) => {
       t.comment(`KVD_TEST_SEED=${seed}`);

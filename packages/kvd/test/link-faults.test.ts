@@ -1,9 +1,9 @@
-/** Links that are cut on purpose mend by themselves. */
+/** Tests that injected link faults heal automatically. */
 import { test } from 'tap';
 import { LinkFaults } from '../src/local/link-faults.js';
 import { FakeClock } from './fake-clock.js';
 
-test('each link mends after its own time', async (t) => {
+test('each cut link heals after its own duration', async (t) => {
   const clock = new FakeClock();
   const mesh = { cutPeers: new Set<number>() as ReadonlySet<number> };
   const cuts = new LinkFaults(mesh, clock);

@@ -1,4 +1,4 @@
-/** When a copy of a replicated object writes a snapshot, and when it leaves that to others. */
+/** Tests when an instance of a replicated object writes a snapshot, and when it leaves that to other instances. */
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import type { TxnParts } from '@kvd/protocol';
 import t from 'tap';
@@ -15,7 +15,10 @@ function entryOf(key: string, value: string): Entry {
   return new Entry({ key: Buffer.from(key), value: Buffer.from(value), ...parts });
 }
 
-/** The only copy, 'me', in a cluster that does all it is asked to. `wrote(key)`: how often a transaction wrote the key. */
+/**
+ * Sets up the only instance, 'me', against a stub cluster in which every request succeeds. `wrote(key)` returns how
+ * many times a transaction wrote the key.
+ */
 function setUp(through: number) {
   const head: SnapshotHead = { id: 'old', through, parts: 1, bytes: 1, hash: '' };
   const done: string[] = [];
@@ -36,7 +39,7 @@ function setUp(through: number) {
   return { caretaker, head, wrote: (what: string) => done.filter((each) => each === what).length };
 }
 
-t.test('a snapshot never takes the place of a newer one', async (t) => {
+t.test('a snapshot never replaces a newer one', async (t) => {
   const { caretaker, wrote } = setUp(2_000);
   caretaker.mark(1_000, 'me', machine);
   await endOfTurn();
@@ -46,7 +49,7 @@ t.test('a snapshot never takes the place of a newer one', async (t) => {
   t.equal(wrote(places.head), 1);
 });
 
-t.test('a copy that left out its own mark makes later snapshots all the same', async (t) => {
+t.test('an instance that skipped its own snapshot marker still takes later snapshots', async (t) => {
   const { caretaker, head, wrote } = setUp(0);
   const countThousand = async (): Promise<void> => {
     for (let i = 0; i < 1_000; i += 1) caretaker.count(1);

@@ -1,7 +1,7 @@
 /**
- * Deleted and overwritten values must not come back, whatever readers are open while LevelDB compacts
- * (level-readers.ts). Small tables, large values and few keys make most tables end between two versions of a
- * key, where the fault can happen.
+ * Deleted and overwritten values must not be resurrected, whatever readers are open while LevelDB compacts
+ * (level-readers.ts). With small tables, large values and few keys, most tables end between two versions of a key,
+ * which is where the bug can occur.
  */
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -102,7 +102,7 @@ function wrong(read: (i: number) => Buffer | undefined, seen: ReadonlyMap<number
 const asMap = (pairs: readonly Pair[]): ReadonlyMap<string, Buffer> =>
   new Map(pairs.map(([key, value]) => [key.toString(), value]));
 
-/** Returns the first fault; null if there was none. */
+/** Returns a description of the first failure, or null if there was none. */
 async function run(
   driven: Driven,
   seed: number,
@@ -161,7 +161,7 @@ async function runAt(
   }
 }
 
-/** Writes whole numbers from 1 on, each into all of some keys, so a reader must see one number everywhere. */
+/** Writes successive integers from 1, each to every key of a set, so a reader must see the same number in all keys. */
 async function readersBesideWrites(
   store: LevelStore,
   writes: number,
@@ -182,10 +182,10 @@ async function readersBesideWrites(
   const readers = [];
   for (let n = 2; n <= writes; n += 1) {
     const written = writeAll(n);
-    // Before the write, during it, and after LevelDB has ended it but not yet called back.
+    // Create the reader before the write, during it, or after LevelDB has completed it but before the callback.
     if (n % 3 === 1) await new Promise((resolve) => setImmediate(resolve));
     while (n % 3 === 2 && store.get(key)?.readUInt32BE() !== n) {
-      // The callback may come in the next turn at the earliest.
+      // The callback cannot run before the next event loop iteration.
       const end = performance.now() + 5;
       while (store.get(key)?.readUInt32BE() !== n && performance.now() < end);
       if (store.get(key)?.readUInt32BE() !== n) await new Promise((resolve) => setImmediate(resolve));
@@ -208,17 +208,17 @@ async function readersBesideWrites(
 
 const SEED = Number(process.env.KVD_SEED ?? 1);
 
-test('LevelDB brings back overwritten values if readers are open while it compacts', async (t) => {
+test('plain LevelDB resurrects overwritten values if readers are open while it compacts', async (t) => {
   const failure = await runAt(t, unprotected, SEED, 3_000);
   t.match(failure, /^step \d+: key/, `seed ${SEED}: ${failure}`);
 });
 
-test('a LevelStore does not, and its readers see what was there when they were made', async (t) => {
+test('a LevelStore does not resurrect values, and its readers see a snapshot as of their creation', async (t) => {
   for (const seed of [SEED, SEED + 1, SEED + 2])
     t.equal(await runAt(t, ours, seed, 300), null, `seed ${seed}`);
 });
 
-test('a reader made during a write sees all of it or nothing, however long it reads', async (t) => {
+test('a reader created during a write sees all of the write or none of it, however long it stays open', async (t) => {
   const path = scratch(t);
   const store = await LevelStore.open(path, OPTIONS);
   const seen = await readersBesideWrites(store, 20);
@@ -231,7 +231,7 @@ test('a reader made during a write sees all of it or nothing, however long it re
   t.same(copiesIn(path), [], 'no copy is left');
 });
 
-test('no copy is left if its reader is closed while it is made', async (t) => {
+test('no copy is left behind if its reader is closed while the copy is being created', async (t) => {
   const path = scratch(t);
   const store = await LevelStore.open(path, OPTIONS);
   t.teardown(() => call<void>((done) => store.close(done)));
@@ -251,7 +251,7 @@ test('no copy is left if its reader is closed while it is made', async (t) => {
   t.pass('it was removed');
 });
 
-test('a copy that a crash has left is removed at the next start', async (t) => {
+test('a copy left behind by a crash is removed at the next start', async (t) => {
   const path = scratch(t);
   const before = await LevelStore.open(path, OPTIONS);
   await call<void>((done) => before.close(done));
@@ -262,15 +262,15 @@ test('a copy that a crash has left is removed at the next start', async (t) => {
   await call<void>((done) => store.close(done));
 });
 
-test('old values that came back under an earlier release are corrected when a store opens the database', async (t) => {
+test('values resurrected under an earlier release are repaired when a store opens the database', async (t) => {
   let healed = 0;
   for (let seed = SEED; healed < 2 && seed < SEED + 20; seed += 1) {
     const path = scratch(t);
     const before = await unprotected(path);
     const now = new Map<number, number>();
     const failure = await run(before, seed, 1_000, now);
-    // An iteration orders versions by the number of their write, not by level. So it shows whether any table
-    // still has the newest ones.
+    // An iterator orders versions by sequence number, not by LevelDB level, so it shows whether any table still has the
+    // newest ones.
     const reader = before.reader();
     const pairs = asMap(await reader.read());
     await reader.close();
@@ -300,7 +300,7 @@ test('old values that came back under an earlier release are corrected when a st
   t.equal(healed, 2);
 });
 
-test('LevelDB replaces its memory table only when that may be full', async (t) => {
+test('LevelDB switches its memtable only when the estimate says that it may be full', async (t) => {
   const writeBufferBytes = 1024 * 1024;
   const random = randomFrom(SEED);
   for (const valueBytes of [0, 30, 300, 950, 1_100, 20_000]) {

@@ -1,6 +1,7 @@
 /**
- * Whoever queues for a lock or a semaphore, old clients among them: those who are in have room for each other. Whoever
- * waits knows for whom, so that nobody waits for ever.
+ * Tests the wait queue of locks and semaphores, including contenders that are old clients. Safety: the number of
+ * holders never exceeds the capacity of any holder. Liveness: every waiter knows which contender blocks it, so none
+ * waits forever.
  */
 import fc from 'fast-check';
 import t from 'tap';
@@ -19,7 +20,7 @@ const PREFIX = 'kvd/lock/x/';
 interface Contender extends QueuedContender {
   readonly isOld: boolean;
   readonly mark: string | undefined;
-  /** Has this contender found that it may enter? */
+  /** Whether this contender has determined that it may acquire. */
   isInside: boolean;
 }
 
@@ -30,10 +31,10 @@ const kind = fc.constantFrom(
   { room: 2, isOld: false },
   { room: 3, isOld: false },
 );
-/** Each step is one of these, by chance: somebody queues, looks whether it may enter, or leaves. */
+/** Each step is chosen at random: a contender enqueues, checks whether it may acquire, or leaves. */
 const step = fc.record({ type: fc.constantFrom('queue', 'look', 'look', 'leave'), kind, whom: fc.nat(9) });
 
-/** The rule of release 293d463: the first of all keys that end in a lease. */
+/** The rule of release 293d463: the holder is the first of all keys that end in a lease ID. */
 function mayEnterByOldRule(there: readonly Contender[], { key }: Contender): boolean {
   const known = there.filter((each) => /^[0-9a-f]{16}$/.test(each.key.slice(PREFIX.length)));
   return known[0]?.key === key;
@@ -45,7 +46,7 @@ function keysOf(there: readonly Contender[]): { key: string; createRevision: num
   );
 }
 
-/** Plays the steps with contenders of these kinds. Returns false when too many are in. */
+/** Runs the steps with contenders of these kinds. Returns false if there are ever too many holders. */
 function isKept(
   steps: readonly { type: string; kind: { room: number; isOld: boolean }; whom: number }[],
 ): boolean {
@@ -68,39 +69,46 @@ function isKept(
   return true;
 }
 
-t.test('those who are in have room for each other, with old clients for a lock, too', async () => {
-  // Old clients know nothing of semaphores, and none of them asks for one.
-  const isOfLock = ({ kind: { room } }: { kind: { room: number } }): boolean => room === 1 || room === SHARED;
-  const isOfSemaphore = ({ kind: { isOld } }: { kind: { isOld: boolean } }): boolean => !isOld;
-  const steps = fc.array(step, { maxLength: 60 });
-  fc.assert(
-    fc.property(steps, (all) => isKept(all.filter(isOfLock))),
-    { numRuns: 2_000 },
-  );
-  fc.assert(
-    fc.property(steps, (all) => isKept(all.filter(isOfSemaphore))),
-    { numRuns: 2_000 },
-  );
-});
+t.test(
+  'holders never exceed the capacity of any holder, even with old clients contending for a lock',
+  async () => {
+    // Old clients do not support semaphores, so none of them requests one.
+    const isOfLock = ({ kind: { room } }: { kind: { room: number } }): boolean =>
+      room === 1 || room === SHARED;
+    const isOfSemaphore = ({ kind: { isOld } }: { kind: { isOld: boolean } }): boolean => !isOld;
+    const steps = fc.array(step, { maxLength: 60 });
+    fc.assert(
+      fc.property(steps, (all) => isKept(all.filter(isOfLock))),
+      { numRuns: 2_000 },
+    );
+    fc.assert(
+      fc.property(steps, (all) => isKept(all.filter(isOfSemaphore))),
+      { numRuns: 2_000 },
+    );
+  },
+);
 
-t.test('the first is always in, and whoever waits for one waits for one before it', async () => {
-  const rooms = fc.array(fc.constantFrom(1, 2, 3, SHARED), { minLength: 1, maxLength: 12 });
-  fc.assert(
-    fc.property(rooms, (all) => {
-      const queue = all.map((room, i) => ({ key: String(i), createRevision: i + 1, room }));
-      return queue.every((_, at) => {
-        const obstacle = blockerOf(queue, at);
-        if (at < countAdmitted(queue)) return obstacle === 'nothing';
-        if (obstacle === 'nothing') return false;
-        if (obstacle === 'anybody') return true;
-        // It cannot enter as long as this one is there, even if all others before it have left.
-        return countAdmitted([obstacle, queue[at] as QueuedContender]) === 1 && Number(obstacle.key) < at;
-      });
-    }),
-  );
-});
+t.test(
+  "the first contender always holds, and a waiter's blocker is always ahead of it in the queue",
+  async () => {
+    const rooms = fc.array(fc.constantFrom(1, 2, 3, SHARED), { minLength: 1, maxLength: 12 });
+    fc.assert(
+      fc.property(rooms, (all) => {
+        const queue = all.map((room, i) => ({ key: String(i), createRevision: i + 1, room }));
+        return queue.every((_, at) => {
+          const obstacle = blockerOf(queue, at);
+          if (at < countAdmitted(queue)) return obstacle === 'nothing';
+          if (obstacle === 'nothing') return false;
+          if (obstacle === 'anybody') return true;
+          // The waiter cannot acquire while this blocker is present, even if all others ahead of it have left.
+          return countAdmitted([obstacle, queue[at] as QueuedContender]) === 1 && Number(obstacle.key) < at;
+        });
+      }),
+    );
+  },
+);
 
-t.test('a shared contender looks to old clients like one that they wait for', async (t) => {
+t.test('old clients see a shared contender as an ordinary one that they must wait for', async (t) => {
   const key = keyOf(PREFIX, 26, SHARED);
   t.equal(key, 'kvd/lock/x/000000000000001a');
   t.equal(markOf(key, SHARED), 'kvd/lock/x/000000000000001a-shared');

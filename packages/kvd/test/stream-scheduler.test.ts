@@ -1,8 +1,8 @@
-/** Tests that each turn of the event loop continues only one of all long answers. */
+/** Tests that each event loop iteration advances only one of the streaming responses. */
 import { test } from 'tap';
 import { yieldToOtherStreams } from '../src/http/stream-scheduler.js';
 
-test('one long answer continues in each turn, in the order of asking', async (t) => {
+test('one streaming response advances per event loop iteration, in FIFO order', async (t) => {
   let turn = 0;
   let isOver = false;
   const count = (): void => {

@@ -1,4 +1,4 @@
-/** The last change before a moment, by clocks that were wrong for a while. */
+/** The time index: finding the last change before a point in time, when clocks were temporarily wrong. */
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { TimeIndex, type ClockStamp } from '../../src/running/time/time-index.js';
@@ -8,18 +8,18 @@ const MINUTE = 60 * SECOND;
 const HOUR = 60 * MINUTE;
 const BEGIN = Date.parse('2026-01-31T12:00:00Z');
 
-/** A cluster that works, stands still, and has leaders with wrong clocks. */
+/** A simulated cluster that processes changes, has outages, and has leaders with wrong clocks. */
 class Timeline {
   nowMs = BEGIN;
   #clusterMs = 1_500;
   readonly stamps: ClockStamp[] = [];
-  /** When the changes were really made. */
+  /** The real times of the changes. */
   readonly madeMs: number[] = [];
 
-  /** @param slow the share of real time that the cluster's time does not count */
+  /** @param slow the fraction of real time by which cluster time runs slow */
   constructor(private readonly slow = 0.013) {}
 
-  /** Changes something every so often, by a clock that is ahead by `aheadMs`. */
+  /** Makes a change every `everyMs`, stamped by a clock that is ahead by `aheadMs`. */
   work(ms: number, everyMs: number, aheadMs = 0): this {
     for (let passedMs = 0; passedMs < ms; passedMs += everyMs) {
       this.idle(everyMs);
@@ -35,7 +35,7 @@ class Timeline {
     return this;
   }
 
-  /** Nobody leads. */
+  /** An outage: there is no leader. */
   stand(ms: number): this {
     this.nowMs += ms;
     return this;
@@ -45,16 +45,16 @@ class Timeline {
     return { clusterMs: Math.floor(this.#clusterMs), wallMs: this.nowMs };
   }
 
-  /** When the changes were made that are found for this moment. */
+  /** The real times of the changes that a lookup of `atMs` returns. */
   at(atMs: number, others: readonly ClockStamp[] = [this.now]): (number | undefined)[] {
     return new TimeIndex(this.stamps, others).changesAt(atMs).map((index) => this.madeMs[index]);
   }
 
-  /** Asks for a moment after each change: it has to be found alone. */
+  /** Looks up a time after each change, and asserts that exactly that change is found. */
   mustFindAll(t: Test, name: string, others?: readonly ClockStamp[]): void {
     const wrong = this.madeMs.filter((madeMs, i) => {
       const nextMs = this.madeMs[i + 1] ?? this.nowMs;
-      // Where one clock follows another, nobody knows it to the second.
+      // Where one clock takes over from another, the time is not known to the second.
       const found = nextMs - madeMs < 4 * SECOND ? [madeMs] : this.at((madeMs + nextMs) / 2, others);
       return found.length !== 1 || found[0] !== madeMs;
     });
@@ -62,7 +62,7 @@ class Timeline {
   }
 }
 
-test('a clock that is wrong for a while changes nothing', async (t) => {
+test('a temporarily wrong clock does not affect the result', async (t) => {
   for (const aheadMs of [HOUR, -HOUR, 5 * MINUTE, -5 * MINUTE, 30 * SECOND]) {
     const name = `${aheadMs / SECOND} s ahead`;
     const slip = new Timeline().work(MINUTE, 4 * SECOND).work(4 * SECOND, SECOND, aheadMs);
@@ -75,14 +75,14 @@ test('a clock that is wrong for a while changes nothing', async (t) => {
   }
 });
 
-test('a clock that was ahead and is corrected for good', async (t) => {
+test("a clock that was ahead and is permanently corrected is resolved by the requester's clock", async (t) => {
   const corrected = new Timeline().work(HOUR, MINUTE, HOUR).work(10 * MINUTE, MINUTE);
   corrected.mustFindAll(t, 'the clock of who asks tells which one is right');
   const atMs = corrected.nowMs - 5 * MINUTE;
   t.same(corrected.at(atMs, []), [atMs - HOUR, atMs], 'without it, both may be meant');
 });
 
-test('an idle cluster', async (t) => {
+test('changes are found in a mostly idle cluster, despite a brief clock error', async (t) => {
   const idle = new Timeline()
     .work(MINUTE, 10 * SECOND)
     .idle(40 * HOUR)
@@ -93,7 +93,7 @@ test('an idle cluster', async (t) => {
     .mustFindAll(t, 'a slip of the clock between two nights');
 });
 
-test('a cluster that stood still, or a clock that was set forward: another clock tells', async (t) => {
+test('a second clock distinguishes an outage from a clock that was set forward', async (t) => {
   const stood = new Timeline().work(10 * MINUTE, MINUTE);
   const lastMs = stood.nowMs;
   const before = stood.now;
@@ -111,7 +111,7 @@ test('a cluster that stood still, or a clock that was set forward: another clock
   behind.mustFindAll(t, 'the other clock did not, so the clock was behind', [...others, behind.now]);
 });
 
-test('changes of which only the wall clock is known', async (t) => {
+test('changes that have only a wall clock timestamp are found', async (t) => {
   const old = new Timeline()
     .work(20 * MINUTE, MINUTE)
     .work(4 * SECOND, SECOND, HOUR)
@@ -125,7 +125,7 @@ test('changes of which only the wall clock is known', async (t) => {
   );
 });
 
-test('any clocks: what is found alone is right, and it is found if most clocks are', async () => {
+test('with random periods of clock error between correct periods, every lookup finds exactly the right change', async () => {
   const everyMs = fc.integer({ min: 4, max: 300 }).map((seconds) => seconds * SECOND);
   const right = fc.record({ changes: fc.integer({ min: 2, max: 30 }), everyMs });
   const wrong = fc.record({

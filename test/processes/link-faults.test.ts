@@ -1,4 +1,7 @@
-/** Single links and groups of a cluster on this machine are cut with POST /v1/local, and mend by themselves. */
+/**
+ * POST /v1/local partitions single links or groups of replicas in a local cluster, and the partitions heal
+ * automatically.
+ */
 import t from 'tap';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
@@ -6,14 +9,14 @@ import { freePorts } from '../support/ports.js';
 
 type Json = Record<string, unknown>;
 
-t.test('links are cut for a while, and nobody has to mend them', async (t) => {
+t.test('links are partitioned for a limited time, and heal automatically', async (t) => {
   const dir = localClusterDirectory(t);
   const [port = 0] = await freePorts(3);
   const words = ['cluster', '--dir', dir, 'up', '--replicas', '3', '--port', String(port)];
   const up = await runProgram(kvctlBin, words);
   t.equal(up.code, 0, up.stderr);
   const ask = async (id: number, where: string, body?: object): Promise<Json> => {
-    // The ports beside these three belong to others.
+    // The neighboring ports belong to other processes.
     if (![1, 2, 3].includes(id)) throw new Error(`there is no replica ${id} to ask`);
     const options = body === undefined ? {} : { method: 'POST', body: JSON.stringify(body) };
     const response = await fetch(`http://127.0.0.1:${port + id - 1}${where}`, options);

@@ -1,4 +1,6 @@
-/** Leadership transfer to a replica that does not take over, through every API and at the end of a leader. */
+/**
+ * Leadership transfer to a replica that does not take over: through every API, and when the leader stops or is removed.
+ */
 import { test } from 'tap';
 import { kvctlBin, type RunResult, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
@@ -12,7 +14,10 @@ const kvctl = (cluster: TestCluster, id: number, ...words: string[]): Promise<Ru
 const count = (cluster: TestCluster, text: string): number =>
   cluster.ids.reduce((sum, id) => sum + cluster.log(id).split(text).length - 1, 0);
 
-/** For `downMs` the replica ignores requests to take over. It still votes and reports, so it seems fit to lead. */
+/**
+ * For `downMs` the replica ignores requests to take over. It still votes and reports its status, so it appears eligible
+ * to lead.
+ */
 async function stopProposer(cluster: TestCluster, id: number, downMs: number): Promise<void> {
   const chaos = (settings: object): Promise<Response> =>
     fetch(`http://${cluster.address(id)}/v1/chaos`, { method: 'PUT', body: JSON.stringify(settings) });
@@ -29,7 +34,7 @@ async function rolesOf(cluster: TestCluster): Promise<[leader: number, target: n
   return [leader, target, third];
 }
 
-test('a hand-over that fails is retried, and the answer tells where leadership is', async (t) => {
+test('a failed leadership transfer is retried, and the response reports the current leader', async (t) => {
   const etcdPorts = await freePorts(3);
   const cluster = await startCluster({
     replicas: 3,
@@ -60,7 +65,7 @@ test('a hand-over that fails is retried, and the answer tells where leadership i
     t.equal((await cluster.status(target))?.leader, target);
   });
 
-  await t.test('kvctl names a replica that never takes over, long before --wait ends', async (t) => {
+  await t.test('kvctl reports a replica that never takes over, long before --wait expires', async (t) => {
     const [, target, third] = await rolesOf(cluster);
     await stopProposer(cluster, target, 600_000);
     const before = count(cluster, '"event":"leader-hand-over-failed"');
@@ -77,7 +82,7 @@ for (const end of ['stops', 'is removed'])
   test(`another replica leads when the leader ${end} and its successor does not take over`, async (t) => {
     const cluster = await startCluster({ replicas: 3 });
     t.teardown(() => cluster.close());
-    // Of two followers that are equally far, the first is the successor.
+    // Of two followers with equal progress, the first is the successor.
     const [leader, successor, third] = await rolesOf(cluster);
     await stopProposer(cluster, successor, 600_000);
     if (end === 'stops') t.match(await cluster.stop(leader), { code: 0 });

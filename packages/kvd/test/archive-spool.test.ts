@@ -1,4 +1,7 @@
-/** What is kept for an archive that is away. test/processes/archive-away.test.ts does it with real replicas. */
+/**
+ * Tests the archive spool, which retains the log while an archive is offline. test/processes/archive-away.test.ts
+ * covers this with real replicas.
+ */
 import { encodeBatch } from '@kvd/replica';
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -10,7 +13,7 @@ import { FakeClock } from './fake-clock.js';
 
 const GIB = 1024 ** 3;
 
-/** A replica that cuts its log as soon as nobody needs it. */
+/** A fake replica that truncates its log as soon as no reader needs it. */
 class Scene {
   readonly clock = new FakeClock();
   readonly readers = new LogReaders(() => this.clock.nowMs);
@@ -61,7 +64,7 @@ class Scene {
     });
   }
 
-  /** Passes time until it is so. The log is cut as far as it may be. */
+  /** Advances the clock until the condition holds, truncating the log as far as allowed. */
   async until(isSo: () => boolean, what: string): Promise<void> {
     await until(
       () => {
@@ -75,7 +78,7 @@ class Scene {
     );
   }
 
-  /** As after a restart of the replica. */
+  /** Simulates a restart of the replica. */
   async restart(): Promise<void> {
     await this.kept.stop();
     this.kept = this.#create();
@@ -93,7 +96,7 @@ class Scene {
 const range = (first: number, last: number): number[] =>
   Array.from({ length: last - first + 1 }, (_, i) => first + i);
 
-test('the log is kept while an archive is away, over a restart, and no longer', async (t) => {
+test('the log is spooled while an archive is offline, also across a restart, and only as long as needed', async (t) => {
   const scene = new Scene(t);
   scene.readers.isAt('archive', 101);
   await scene.kept.start();
@@ -117,7 +120,7 @@ test('the log is kept while an archive is away, over a restart, and no longer', 
   t.same(scene.events, ['log-kept', 'log-kept-no-more nobody needs it any more']);
 });
 
-test('an archive that comes back no more fills no disk', async (t) => {
+test('an archive that never returns does not fill the disk', async (t) => {
   const scene = new Scene(t);
   scene.readers.isAt('archive', 101);
   await scene.kept.start();
@@ -134,7 +137,7 @@ test('an archive that comes back no more fills no disk', async (t) => {
   await scene.until(() => !existsSync(scene.folder), 'the end of the files after a day');
 });
 
-test('a damaged file is not sent, and what lies beside a gap is not kept', async (t) => {
+test('a damaged spool file is not sent, and the spool is dropped when a gap appears', async (t) => {
   const scene = new Scene(t);
   scene.readers.isAt('archive', 101);
   await scene.kept.start();

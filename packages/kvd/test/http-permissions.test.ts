@@ -1,4 +1,4 @@
-/** Over HTTP, who may not do something is told so, whatever is wrong with the request. */
+/** Tests that over HTTP a permission error takes precedence over any validation error in the request. */
 import { join } from 'node:path';
 import { tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
@@ -7,7 +7,7 @@ import { startDaemon } from '../src/daemon.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { call } from './http-call.js';
 
-/** Requests that are wrong, and whether a token that may write `app/` gets to hear why. */
+/** Invalid requests, and whether a token that may write `app/` receives the validation error. */
 const WRONG = [
   ['POST', '/v1/compact', false],
   ['POST', '/v1/members', false],
@@ -22,7 +22,7 @@ const WRONG = [
   ['PUT', '/v1/schedules/mail/daily', true],
 ] as const;
 
-test('a token without the right gets 403 for a wrong request, at the leader, a follower and a witness', async (t) => {
+test('a token without permission gets 403 for an invalid request, at the leader, a follower and a witness', async (t) => {
   const directory = t.testdir({});
   const found = await freePorts(3);
   const peers = `${found.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join(',')}/witness`;
@@ -46,7 +46,7 @@ test('a token without the right gets 403 for a wrong request, at the leader, a f
   ])
     t.equal(await statusOf(found[0] ?? 0, admin, 'POST', '/v1/auth', JSON.stringify(change)), 200);
   for (const port of found) {
-    // The answer waits until this replica knows all three tokens.
+    // The response is delayed until this replica has all three tokens.
     await call(port, 'GET', '/v1/auth');
     for (const [method, path, isForWriter] of WRONG) {
       const statuses: number[] = [];

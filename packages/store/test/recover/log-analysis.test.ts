@@ -1,5 +1,6 @@
 /**
- * What the logs of survivors prove: a table of clusters that lost something, and the verdict on each slot.
+ * Table-driven tests of what the logs of surviving replicas prove: clusters that lost data, and the expected verdict
+ * for each slot.
  */
 import type { Ballot, Configuration, ConfigurationAt, LogEntry, Member, Value } from '@kvd/paxos';
 import t from 'tap';
@@ -63,8 +64,7 @@ function log(id: number, entries: readonly LogEntry[], more: LogOf = {}): Surviv
 }
 
 /**
- * Writes a verdict as `11:may-be-chosen=b!`: slot, verdict, value to keep, and `!` if an unseen value may be
- * chosen.
+ * Formats a verdict as `11:may-be-chosen=b!`: slot, verdict, value to keep, and `!` if an unseen value may be chosen.
  */
 function told(judgement: LogAnalysis): string[] {
   return judgement.slots.map(({ slot, verdict, entry, unseen, acknowledged }) => {

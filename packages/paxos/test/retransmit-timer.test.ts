@@ -1,20 +1,20 @@
 import { test } from 'tap';
 import { RetransmitTimer } from '../src/retransmit-timer.js';
 
-/** Ticks until the question is repeated. */
+/** Returns the number of ticks until the next retransmission. */
 function ticksOf(patience: RetransmitTimer): number {
   let ticks = 1;
   while (!patience.tick()) ticks += 1;
   return ticks;
 }
 
-test('without an answer, each wait is twice as long as the one before, up to a bound', async (t) => {
+test('without a response, the timeout doubles each time, up to a limit', async (t) => {
   const patience = new RetransmitTimer(10);
   const waits = Array.from({ length: 8 }, () => ticksOf(patience));
   t.strictSame(waits, [10, 20, 40, 80, 160, 320, 320, 320]);
 });
 
-test('after an answer that took long, the next one has twice that time', async (t) => {
+test('after a slow response, the next timeout is twice the measured round-trip time', async (t) => {
   const patience = new RetransmitTimer(10);
   for (let tick = 0; tick < 8; tick++) patience.tick();
   patience.answered();
@@ -26,7 +26,7 @@ test('after an answer that took long, the next one has twice that time', async (
   t.equal(ticksOf(patience), 10, 'an answer at once');
 });
 
-test('while a message is coming in, time stands still, but not for ever', async (t) => {
+test('the timer pauses while a message is arriving, up to a limit', async (t) => {
   const patience = new RetransmitTimer(10);
   let ticks = 0;
   do {
@@ -36,7 +36,7 @@ test('while a message is coming in, time stands still, but not for ever', async 
   t.equal(ticks, 210);
 });
 
-test('several peers that send at once hold off one tick, not one each', async (t) => {
+test('several peers sending at once pause the timer by one tick, not by one tick each', async (t) => {
   const patience = new RetransmitTimer(10);
   for (let tick = 0; tick < 50; tick++) {
     for (let peer = 0; peer < 4; peer++) patience.holdOff();

@@ -1,4 +1,4 @@
-/** One token cannot keep the others from the state, nor from the log. */
+/** Fair scheduling: one token cannot starve the others of access to the state or the log. */
 import {
   encodeCommand,
   NO_ORIGIN,
@@ -38,7 +38,7 @@ function pendingOf(token: TokenId, request: Request, answers: Response[] = []): 
   return new Pending(sink, 1, request, 1_000, false, { count: 0 }, 0);
 }
 
-test('tokens take turns, and what one of them asked for stays in order', async (t) => {
+test("tokens are served round-robin, and each token's requests stay in order", async (t) => {
   const queue = new RoundRobinQueue<string>();
   for (let i = 0; i < 5_000; i += 1) queue.add(SMALL, `s${i}`);
   for (let i = 0; i < 2_000; i += 1) queue.take();
@@ -54,7 +54,7 @@ test('tokens take turns, and what one of them asked for stays in order', async (
   t.equal(queue.take(), undefined);
 });
 
-test('few scans run at once, another token comes next, and nobody reads for those who are gone', async (t) => {
+test('scan concurrency is limited, another token is served next, and abandoned scans are skipped', async (t) => {
   const running: (() => void)[] = [];
   const state = {
     scan: (_: unknown, done: (error: null, page: Response) => void) => {
@@ -94,7 +94,7 @@ test('few scans run at once, another token comes next, and nobody reads for thos
   t.equal(running.length, 0);
 });
 
-test('a command of another token goes into the next batch, and finds room', async (t) => {
+test("another token's command is admitted to a full queue and goes into the next batch", async (t) => {
   const limits = { batchBytes: 1_000, batchCommands: 100, queueBytesMax: 10_000 };
   const batcher = new Batcher(limits, new ClusterClock(20, 400), new FairScheduler(20));
   const add = (token: TokenId): boolean => {
@@ -112,7 +112,7 @@ test('a command of another token goes into the next batch, and finds room', asyn
   );
 });
 
-test('a token has all slots while it is alone, and only its share while another one asks', async (t) => {
+test('a token may fill all slots while it is alone, and gets only its fair share while another token is active', async (t) => {
   const shares = new FairScheduler(20);
   const limits = { batchBytes: 1e6, batchCommands: 4_096, queueBytesMax: 1e8 };
   const batcher = new Batcher(limits, new ClusterClock(20, 400), shares);
@@ -160,7 +160,7 @@ test('a token has all slots while it is alone, and only its share while another 
   t.equal(propose().length, 4_096, 'the other one has gone');
 });
 
-/** Shares that know of two tokens, with a clock that the test sets. */
+/** A fair scheduler with two active tokens, and a clock that the test sets. */
 function inCompany(): { shares: FairScheduler; clock: { ms: number } } {
   const clock = { ms: 0 };
   const shares = new FairScheduler(20, () => clock.ms);
@@ -168,7 +168,7 @@ function inCompany(): { shares: FairScheduler; clock: { ms: number } } {
   return { shares, clock };
 }
 
-test('a transaction costs by its operations, and who floods with slow ones rests between them', async (t) => {
+test("a transaction's cost depends on its operations, and a token that floods with slow ones is paused between them", async (t) => {
   const { shares, clock } = inCompany();
   const limits = { batchBytes: 1e6, batchCommands: 4_096, queueBytesMax: 1e8 };
   const batcher = new Batcher(limits, new ClusterClock(20, 400), shares);
@@ -178,7 +178,7 @@ test('a transaction costs by its operations, and who floods with slow ones rests
     const command = encodeCommand({ type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] });
     batcher.add(pendingOf(token, { type: 'mutate', timeoutMs: 1_000, command }), command);
   };
-  /** Proposes a slot that takes so long. Returns the tokens in it. */
+  /** Proposes a slot that takes `ms` to apply. Returns the tokens in it. */
   const slotOf = (ms: number): TokenId[] => {
     const batch = batcher.take(ballot, 0, 0);
     if (batch === null) return [];
@@ -202,7 +202,7 @@ test('a transaction costs by its operations, and who floods with slow ones rests
   t.same(slotOf(2), [SMALL], 'who has nothing waiting is no flood');
 });
 
-test('of many reads of one token a share is answered in a turn, and those of another one pass them', async (t) => {
+test("only a fair share of one token's many reads is served per turn, and another token's reads overtake the rest", async (t) => {
   const { shares } = inCompany();
   const queue = new StateQueue();
   for (const token of [...Array<TokenId>(1_500).fill(SMALL), ADMIN]) queue.add(pendingOf(token, SCAN));
@@ -219,7 +219,7 @@ test('of many reads of one token a share is answered in a turn, and those of ano
   t.equal(served.length, 1_501);
 });
 
-test('a client cannot fill the log with commands that need no right', async (t) => {
+test('a client cannot fill the log with commands that require no permission', async (t) => {
   const refusalOf = (command: Uint8Array): unknown =>
     refusalOfCommand({ type: 'mutate', timeoutMs: 1_000, command });
   const expiry = encodeCommand({ type: 'expire-leases', leases: [7] });

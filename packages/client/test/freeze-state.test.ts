@@ -1,9 +1,11 @@
-/** A state is what JSON makes of it, so that copies that begin with a snapshot have the same. */
+/**
+ * Tests that a state is normalized to its JSON form, so that instances that start from a snapshot have the same state.
+ */
 import fc from 'fast-check';
 import t from 'tap';
 import { freezeState } from '../src/replicate/freeze-state.js';
 
-t.test('a settled state is the same after JSON, and frozen', async (t) => {
+t.test('a normalized state is frozen and unchanged by a JSON round trip', async (t) => {
   const json = fc.letrec((tie) => ({
     value: fc.oneof(
       fc.string(),
@@ -28,7 +30,7 @@ t.test('a settled state is the same after JSON, and frozen', async (t) => {
   );
 });
 
-t.test('what is not JSON is named with its place', async (t) => {
+t.test('a non-JSON value is reported with its path', async (t) => {
   const wrong: Record<string, object> = {
     'state.a.1 is not JSON: Date': { a: [0, new Date()] },
     'state.a.b is not JSON: number': { a: { b: Number.NaN } },

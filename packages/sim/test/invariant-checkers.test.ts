@@ -1,4 +1,4 @@
-/** Tests that the judges object to what is wrong, and to nothing else. */
+/** Tests that the invariant checkers report violations, and nothing else. */
 import type { Ballot, Configuration, Identity, LogEntry, Persist, Value } from '@kvd/paxos';
 import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
@@ -38,7 +38,7 @@ function founded(): ProtocolChecker {
   return votes;
 }
 
-test('a value is chosen when a majority of the named incarnations has it on disk', (t) => {
+test('a value is chosen when a majority of the configured incarnations has it on disk', (t) => {
   const votes = founded();
   t.ok(votes.founded);
   votes.onWritten(identity(1), write(entry(2, ballot(1), batch('x'))), 0);
@@ -93,7 +93,7 @@ test('a promise that was sent is on disk, binds its replica and survives a resta
   t.end();
 });
 
-test('an accepted that was sent is on disk', (t) => {
+test('an accepted message is sent only after the vote is on disk', (t) => {
   const votes = founded();
   const accepted = { type: 'accepted', ballot: ballot(1), slots: [2] } as const;
   objects(t, 'S1', () => votes.onSent(identity(2), 1, accepted));
@@ -112,7 +112,7 @@ test('two processes never use the same ballot', (t) => {
   t.end();
 });
 
-test('a replica knows the founding when it has recorded slot 1 as chosen', (t) => {
+test('a replica knows the founding configuration once it has recorded slot 1 as chosen', (t) => {
   const votes = founded();
   t.notOk(votes.knowsFounding(identity(2)), 'accepting slot 1 is not enough');
   knows(votes, 2, 1);
@@ -120,7 +120,7 @@ test('a replica knows the founding when it has recorded slot 1 as chosen', (t) =
   t.end();
 });
 
-test('a replica keeps the configurations of the slots that it knows as chosen', (t) => {
+test('a replica persists the configurations of the slots that it has recorded as chosen', (t) => {
   const votes = founded();
   objects(t, 'S9', () => votes.onWritten(identity(2), { entries: [], chosenThrough: 1 }, 0));
   knows(votes, 2, 1);
@@ -130,14 +130,14 @@ test('a replica keeps the configurations of the slots that it knows as chosen', 
   t.end();
 });
 
-test('a log is not cut above what the state has on disk', (t) => {
+test("a log is not truncated beyond the state's durable slot", (t) => {
   const votes = founded();
   votes.onWritten(identity(1), { entries: [], cutThrough: 4 }, 4);
   objects(t, 'S9', () => votes.onWritten(identity(1), { entries: [], cutThrough: 6 }, 5));
   t.end();
 });
 
-test('a snapshot does not replace a state when the log no longer reaches back to it', (t) => {
+test('a snapshot is not installed if the log no longer reaches back to it', (t) => {
   const votes = founded();
   votes.onWritten(identity(1), { entries: [], cutThrough: 4 }, 4);
   votes.onInstalled(identity(1), 4);
@@ -175,7 +175,7 @@ const voter = (id: number, life = 'a') =>
   ({ ...identity(id, life), role: 'voter', address: `host:${id}` }) as const;
 const witness = (id: number) => ({ ...voter(id), role: 'witness' }) as const;
 
-test('a configuration governs the slots from alpha after its own on, and its voters count only there', (t) => {
+test('a configuration takes effect alpha slots after its own, and its voters count only in the slots that it governs', (t) => {
   const votes = founded();
   reconfigured(votes, 2, [voter(1), voter(2)]);
   for (let slot = 3; slot <= 9; slot++) accepted(votes, [1, 3], slot, NOOP);
@@ -188,7 +188,7 @@ test('a configuration governs the slots from alpha after its own on, and its vot
   t.end();
 });
 
-test('no replica votes in a slot while nobody can know who votes there', (t) => {
+test('no replica votes in a slot whose configuration cannot be known yet', (t) => {
   const votes = founded();
   accepted(votes, [1], 9, NOOP);
   objects(t, 'S11', () => accepted(votes, [1], 10, NOOP), 'slot 2 is not chosen');
@@ -230,7 +230,7 @@ test('a replica campaigns only if it was a voter, or if it knows no configuratio
   t.end();
 });
 
-test('where there is a witness, no log is cut above what a data voter holds', (t) => {
+test('with a witness, no log is truncated beyond what a data voter holds', (t) => {
   const votes = new ProtocolChecker([3]);
   const configuration: Configuration = {
     clusterId: 'c'.repeat(32),
@@ -253,7 +253,7 @@ test('where there is a witness, no log is cut above what a data voter holds', (t
   t.end();
 });
 
-test('a change is done when a prepare quorum has recorded every slot before it as chosen', (t) => {
+test('a membership change is complete when a prepare quorum has recorded every slot before it as chosen', (t) => {
   const votes = founded();
   reconfigured(votes, 2, [voter(1), voter(2)]);
   const isAlive = (): boolean => true;
@@ -289,7 +289,7 @@ test('replicas must agree on the results and the state of a slot, also after a s
   t.end();
 });
 
-test('a numbered mutation has one result, and cluster time does not run ahead', (t) => {
+test('a mutation with a sequence number has only one result, and cluster time does not run ahead', (t) => {
   const origin = { session: 65_536, sequence: 1, lowestUnanswered: 1 };
   const command = encodeCommand({ type: 'put', origin, key: Buffer.from('k'), value: Buffer.from('v') });
   const bare = encodeCommand({
@@ -318,8 +318,8 @@ test('a numbered mutation has one result, and cluster time does not run ahead', 
 });
 
 /**
- * Makes a history from a tuple for each operation: its kind, its key, the value written or seen, its
- * revision, its outcome, and for a read the revision that wrote the value.
+ * Builds a history from one tuple per operation: its kind, its key, the value written or read, its revision, its
+ * outcome, and for a read the revision that wrote the value.
  */
 function historyOf(
   ...told: (readonly [
@@ -347,13 +347,13 @@ function historyOf(
   return history;
 }
 
-/** Some rules are checked while the history is made. */
+/** Some rules are already checked while the history is built. */
 const judge =
   (...told: Parameters<typeof historyOf>) =>
   () =>
     historyOf(...told).judge([]);
 
-test('a history that one copy could have made passes', (t) => {
+test('a linearizable history passes', (t) => {
   t.doesNotThrow(
     judge(['put', 'a', '1', 1], ['get', 'a', '1', 1], ['delete', 'a', null, 2], ['get', 'a', null, 2]),
   );
@@ -361,7 +361,7 @@ test('a history that one copy could have made passes', (t) => {
   t.end();
 });
 
-test('a history that no single copy could have made fails', (t) => {
+test('a history that is not linearizable fails', (t) => {
   t.throws(judge(['put', 'a', '1', 1], ['get', 'a', null, 0]), /comes before/, 'a stale read');
   objects(t, 'linearizability', judge(['put', 'a', '1', 1], ['get', 'a', null, 1]), 'a lost write');
   t.throws(judge(['put', 'a', '1', 0, 'failed'], ['get', 'a', '1', 1]), /failed for certain/);

@@ -1,4 +1,7 @@
-/** Which requests are taken: from programs, from pages in browsers, and over loopback by the name that they use. */
+/**
+ * Tests the origin check (CSRF and DNS rebinding protection): which requests are accepted from non-browser clients,
+ * from web pages, and over loopback depending on their Host header.
+ */
 import { once } from 'node:events';
 import { request as httpRequest } from 'node:http';
 import { hostname } from 'node:os';
@@ -18,7 +21,7 @@ const RULES = originRules(
   () => ['DB1.example.com:15000', 'db2.example.com:15000', '127.0.0.1:15002'],
 );
 
-/** A program on the same machine. */
+/** A request from a non-browser client on the same machine. */
 const PROGRAM: RequestOrigin = {
   method: 'PUT',
   path: '/v1/kv/a',
@@ -164,7 +167,7 @@ const CASES: readonly (readonly [what: string, visit: Partial<RequestOrigin>, ex
     ],
   ];
 
-test('who is taken', async (t) => {
+test('requests are accepted or rejected by their Host, Origin and Sec-Fetch-Site headers', async (t) => {
   for (const [what, visit, expected] of CASES) {
     const admission = checkOrigin({ ...PROGRAM, ...visit }, RULES);
     if (typeof expected === 'string') t.equal(admission.type, expected, what);
@@ -172,7 +175,7 @@ test('who is taken', async (t) => {
   }
 });
 
-test('addresses that only this machine can reach', async (t) => {
+test('loopback addresses are recognized', async (t) => {
   for (const ip of [
     '127.0.0.1',
     '127.9.9.9',
@@ -198,7 +201,7 @@ test('addresses that only this machine can reach', async (t) => {
 
 const EVIL = { Origin: 'http://evil.example' };
 
-test('a forged request reaches no route, whatever it claims to be', async (t) => {
+test('a forged request reaches no route, regardless of its method, path or content type', async (t) => {
   const { port, replica } = await serve(t);
   const txn = '{"then":[{"put":{"key":"a","value":"1"}}]}';
   const forged: readonly (readonly [string, string, string | undefined])[] = [
@@ -230,7 +233,7 @@ test('a forged request reaches no route, whatever it claims to be', async (t) =>
   t.equal(replica.requests.length, 0);
 });
 
-/** Offers another protocol. Returns the status line of the answer, without the version. */
+/** Sends an upgrade request. Returns the status line of the response, without the HTTP version. */
 async function upgrade(port: number, path: string, headers: Record<string, string>): Promise<string> {
   const offer = { Connection: 'Upgrade', Upgrade: 'websocket', ...headers };
   const sent = httpRequest({ host: '127.0.0.1', port, path, headers: offer, agent: false });
@@ -241,7 +244,7 @@ async function upgrade(port: number, path: string, headers: Record<string, strin
   return `${response.statusCode} ${response.statusMessage}`;
 }
 
-test('a WebSocket is opened only by programs and by pages that may', async (t) => {
+test('only non-browser clients and pages of allowed origins can open a WebSocket', async (t) => {
   const origins = new Set(['https://app.example.com']);
   const { port } = await serve(t, {}, null, { hosts: new Set(), origins });
   t.match(await upgrade(port, '/client', {}), /^101 /, 'a program');
@@ -267,7 +270,7 @@ test('a WebSocket is opened only by programs and by pages that may', async (t) =
   t.match(await upgrade(port, '/v1/kv/a', { ...EVIL, Upgrade: 'h2c' }), /^403 /, 'another protocol');
 });
 
-test('a page of --allow-origin reads, writes and asks first', async (t) => {
+test('a page of an --allow-origin origin passes the CORS preflight, and can read and write', async (t) => {
   const Origin = 'https://app.example.com';
   const { port } = await serve(t, {}, null, { hosts: new Set(), origins: new Set([Origin]) });
   const asked = await call(port, 'OPTIONS', '/v1/kv/a', undefined, {

@@ -1,4 +1,7 @@
-/** The write-ahead file in real data directories: when it is used, what a start makes of it, and who else reads it. */
+/**
+ * The write-ahead log (WAL) in real data directories: when it is used, how startup replays it, and how recovery reads
+ * it.
+ */
 import type { LogEntry, Persist } from '@kvd/paxos';
 import { cpSync, existsSync, readFileSync, rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -46,7 +49,7 @@ const numbersIn = (path: string): number[] =>
 const inMemory = (disk: MemoryDisk): Promise<OpenedDirectory> =>
   openMemoryDirectory(disk, { ...REQUEST, newIncarnation: () => INCARNATION });
 
-/** The write of a founding configuration of this level, in slot 1. */
+/** The write of a founding configuration with the given cluster version, in slot 1. */
 function founding({ identity }: OpenedDirectory, level = WRITE_AHEAD_LEVEL): Persist {
   const members = [{ ...identity, role: 'voter' as const, address: '127.0.0.1:1' }];
   const configuration = { clusterId: CLUSTER, alpha: 16, replaces: 0, members, acceptQuorum: 0, level };
@@ -66,8 +69,8 @@ const flip = (path: string, sector: number): void =>
   );
 
 /**
- * A closed directory whose database has the writes 1 and 2. Only the file has 3 and 4, a sector each, and 5, which
- * takes three. They are votes for slots 2 to 4.
+ * A closed directory whose database has writes 1 and 2. Only the WAL file has writes 3 and 4, which take one sector
+ * each, and write 5, which takes three. They are votes for slots 2 to 4.
  */
 const template = join(scratch(t), 'data');
 t.before(async () => {
@@ -95,7 +98,7 @@ async function start(path: string): Promise<{ slots: number[]; setAside: string 
   return { slots: opened.log.recovered.accepted.map(({ slot }) => slot), setAside: opened.setAside.join() };
 }
 
-test('there is no file until the identity file has the level, so an older release can come back', async (t) => {
+test('no WAL file is created until the identity file records its cluster version, so a downgrade remains possible', async (t) => {
   const path = scratch(t);
   const opened = await openDirectory(path, REQUEST);
   await write(opened, founding(opened, WRITE_AHEAD_LEVEL - 1));
@@ -109,7 +112,7 @@ test('there is no file until the identity file has the level, so an older releas
   await opened.close();
 });
 
-test('a start has what only the file had, and a copy of the directory has it too', async (t) => {
+test('startup recovers writes that were only in the WAL, also from a copy of the directory', async (t) => {
   const path = used(t);
   t.same(numbersIn(path), [3, 4, 5]);
   t.same(await start(path), { slots: [2, 3, 4], setAside: '' });
@@ -117,7 +120,7 @@ test('a start has what only the file had, and a copy of the directory has it too
   t.same(await start(path), { slots: [2, 3, 4], setAside: '' }, 'the first start gave it to the database');
 });
 
-test('a torn last write is dropped if it was not acknowledged, and its number is not written there again', async (t) => {
+test('a torn last write is dropped if it was not acknowledged, and its number is not written to the WAL again', async (t) => {
   const path = used(t);
   flip(path, 3);
   writeFileSync(join(path, 'acknowledged'), formatSide(4));
@@ -152,7 +155,7 @@ const DAMAGES: readonly (readonly [string, (path: string) => void, RegExp])[] = 
 ];
 
 for (const [name, inflict, reason] of DAMAGES) {
-  test(`the log is set aside when ${name}`, async (t) => {
+  test(`the log is quarantined when ${name}`, async (t) => {
     const path = used(t);
     inflict(path);
     const had = existsSync(fileOf(path));
@@ -162,7 +165,7 @@ for (const [name, inflict, reason] of DAMAGES) {
   });
 }
 
-test('a recovery reads the file, also of a damaged log, and leaves it as it is', async (t) => {
+test('recovery reads the WAL, even that of a corrupt log, and leaves it unchanged', async (t) => {
   const planOf = async (path: string): Promise<unknown> => {
     const before = readFileSync(fileOf(path));
     const recovery = await openRecovery([path], { scratch: scratch(t) });
@@ -176,7 +179,7 @@ test('a recovery reads the file, also of a damaged log, and leaves it as it is',
   t.match(await planOf(damaged), { logDamage: /write 4 is missing/, accepted: 3 }, 'slots 1, 2 and 4');
 });
 
-test('without a head, salvage puts no old round over a later vote', async (t) => {
+test('without a log head, salvage does not overwrite a later vote with one from an old WAL round', async (t) => {
   const path = scratch(t);
   const opened = await openDirectory(path, REQUEST);
   await write(opened, founding(opened));
@@ -194,7 +197,7 @@ test('without a head, salvage puts no old round over a later vote', async (t) =>
   await call<void>((done) => store.close(done));
 });
 
-test('only a file that is not there is missing', (t) => {
+test('the WAL file counts as missing only if it does not exist, not on other errors', (t) => {
   const folder = scratch(t);
   t.equal(new DiskWalFile(folder).read(), null);
   symlinkSync('AHEAD', join(folder, 'AHEAD'));
@@ -202,7 +205,7 @@ test('only a file that is not there is missing', (t) => {
   t.end();
 });
 
-test('a value that looks like the sector of a later write is not taken for one', (t) => {
+test('a value that looks like a sector of a later write is not mistaken for one', (t) => {
   const forged = sectorsOf(9, [{ key: Buffer.from('h'), value: null }]);
   for (let shift = 0; shift < SECTOR_BYTES; shift += 1) {
     const value = Buffer.concat([Buffer.alloc(shift), forged]);
@@ -212,7 +215,7 @@ test('a value that looks like the sector of a later write is not taken for one',
   t.end();
 });
 
-test('once the database was refused room, nothing is accepted until it has some', async (t) => {
+test('once the database has run out of disk space, no write is accepted until space is available', async (t) => {
   const disk = new MemoryDisk();
   const opened = await inMemory(disk);
   await write(opened, founding(opened));
@@ -233,7 +236,7 @@ test('once the database was refused room, nothing is accepted until it has some'
   t.same(contents(await read(opened, 2, 9)), ['small', 'later']);
 });
 
-test('reads see the latest of both, through many rounds, cuts, reloads and starts', async (t) => {
+test('reads see the latest entries of the WAL and the database, across many WAL rounds, truncations, reloads and restarts', async (t) => {
   const seed = Math.floor(Math.random() * 2 ** 31);
   t.comment(`seed ${seed}`);
   const random = randomFrom(seed);
@@ -246,7 +249,7 @@ test('reads see the latest of both, through many rounds, cuts, reloads and start
     const values = ['', 'configuration'];
     let cutThrough = 0;
     for (let step = 1; step <= 600; step += 1) {
-      // One of the last slots again, or the next one.
+      // Either rewrite one of the last slots or write the next one.
       const slot = Math.max(2, values.length - below(3));
       values[slot] = `${step} ${'x'.repeat(random() < 0.01 ? 40_000 : below(isReal ? 8000 : 700))}`;
       const chosenThrough = Math.max(1, values.length - 4);

@@ -1,4 +1,4 @@
-/** Members that anybody could pose as are found by asking them without TLS. */
+/** Tests that members that could be impersonated are detected by probing them without TLS. */
 import path from 'node:path';
 import { test } from 'tap';
 import { TestAuthority } from '../../../test/support/certificates.js';
@@ -6,7 +6,7 @@ import { insecureMembers } from '../src/rights/insecure-members.js';
 import { Certificates } from '../src/tls/certificates.js';
 import { serve } from './serve.js';
 
-test('a member is open if it takes connections without TLS, or cannot be asked', async (t) => {
+test('a member is insecure if it accepts connections without TLS, or cannot be probed', async (t) => {
   const authority = new TestAuthority(path.join(t.testdir({}), 'tls'));
   const paths = { ...authority.issue({ name: 'db', hosts: ['127.0.0.1'] }), ca: authority.ca };
   const ports: number[] = [];

@@ -1,4 +1,6 @@
-/** Values that are stored apart: written once, found, removed with their record, and noticed when missing. */
+/**
+ * Out-of-line values: they are written once, can be read, are removed with their record, and are detected when missing.
+ */
 import type { Entry, HistoryPage, HistoryPosition } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
@@ -42,7 +44,7 @@ async function opened(content: MemoryContent, options: KvStateOptions = APART): 
   return new KvState(store, loaded, options);
 }
 
-/** The values that are stored apart, as `revision key`. */
+/** The values that are stored out of line, as `revision key`. */
 function values(content: MemoryContent): string[] {
   const [, range] = generationRanges(0, 100);
   if (range === undefined) throw new Error('no range of values');
@@ -107,7 +109,7 @@ test('the content hash does not depend on where values are stored', async (t) =>
   t.strictSame(await scanAll(apart), await scanAll(inline));
 });
 
-test('a state with all values in their records can be used on', async (t) => {
+test('a state with only inline values remains usable', async (t) => {
   const content = formatted();
   const before = await opened(content, INLINE);
   await run(before, [put('a', 'a long value'), put('b', 'b long value')]);
@@ -167,7 +169,7 @@ async function supersedeAll(state: KvState, lease: number): Promise<void> {
 
 const query = { from: bytes(''), to: bytes(''), start: { revision: 6, index: 0 }, limit: 0, previous: true };
 
-test('a superseded value is neither read nor moved, and found again', async (t) => {
+test('superseding a value does not move it, reads it only for watchers, and leaves it readable in the history', async (t) => {
   for (const watched of [false, true]) {
     const store = new CountingStore(formatted());
     const state = new KvState(store, freshState(), APART);
@@ -206,7 +208,7 @@ test('a superseded value is neither read nor moved, and found again', async (t) 
   }
 });
 
-test('the end of a lease with more than fits into memory is reported in pages of the history', async (t) => {
+test('revoking a lease whose values do not fit in memory is reported through history pages', async (t) => {
   const store = new CountingStore(formatted());
   const state = new KvState(store, freshState(), APART);
   const keys = Array.from({ length: 65 }, (_, i) => `key ${100 + i}`);
@@ -230,7 +232,7 @@ test('the end of a lease with more than fits into memory is reported in pages of
   t.equal(state.takeRevisions().length, 1, 'after that, revisions are told as before');
 });
 
-test('a damaged, missing or wrong value is noticed by reads and by the scrub', async (t) => {
+test('a corrupt, missing or wrong value is detected by reads and by the scrub', async (t) => {
   const damages: Record<string, (content: MemoryContent) => void> = {
     'a flipped bit in the value': (content) => content.corrupt(valueOf(content, 'a', 1)[0], 9),
     'a flipped bit in its checksum': (content) => content.corrupt(valueOf(content, 'a', 1)[0], 2),
@@ -273,7 +275,7 @@ test('a damaged, missing or wrong value is noticed by reads and by the scrub', a
   }
 });
 
-test('a value without a record is noticed by the scrub', async (t) => {
+test('a value without a record is detected by the scrub', async (t) => {
   const content = formatted();
   const state = await opened(content);
   await run(state, [put('a', 'value of a')]);
@@ -286,7 +288,7 @@ test('a value without a record is noticed by the scrub', async (t) => {
   );
 });
 
-test('a backup that is read slowly has the values of the time it began', async (t) => {
+test('a backup that is read slowly contains the values as of its start', async (t) => {
   const content = formatted();
   const state = await opened(content);
   await run(state, [put('a', 'value of a'), put('b', 'value of b')]);
@@ -303,7 +305,7 @@ test('a backup that is read slowly has the values of the time it began', async (
   t.match(found, 'value of b');
 });
 
-test('values left by an interrupted install are removed, and its generation is not used again', async (t) => {
+test('values left by an interrupted install are removed, and its generation is not reused', async (t) => {
   const content = formatted();
   const first = await opened(content);
   await run(first, [put('a', 'value of a')]);

@@ -1,4 +1,7 @@
-/** What clients can make a replica keep that have shown no right to anything yet, or never will. */
+/**
+ * Tests the limits on the resources that clients can make a replica hold, including clients that have not authenticated
+ * yet or never will.
+ */
 import { once } from 'node:events';
 import { type ClientHttp2Session, type ClientHttp2Stream, connect as connectHttp2 } from 'node:http2';
 import { writeFileSync } from 'node:fs';
@@ -48,7 +51,7 @@ function dial(t: Test, url: string): ClientHttp2Session {
   return session;
 }
 
-/** The beginning of a message of this size. */
+/** Returns the first bytes of a gRPC message of the given size. */
 function beginningOf(size: number, sent: number): Buffer {
   const bytes = Buffer.alloc(5 + sent);
   bytes.writeUInt32BE(size, 1);
@@ -66,7 +69,7 @@ async function statusOf(stream: ClientHttp2Stream): Promise<unknown> {
   return headers['grpc-status'];
 }
 
-test('a stranger is refused before its message is read', async (t) => {
+test('an unauthenticated client is rejected before its message is read', async (t) => {
   for (const refusal of [REFUSAL, { ...REFUSAL, code: 'KVD_UNAVAILABLE' } as const]) {
     const url = await serve(t, { refusalOf: () => Promise.resolve(refusal) });
     const session = dial(t, url);
@@ -88,7 +91,7 @@ test('a stranger is refused before its message is read', async (t) => {
   }
 });
 
-test('what a client sends while it is judged is not lost', async (t) => {
+test('data that a client sends while it is being authorized is not lost', async (t) => {
   const judge: { pass?: () => void } = {};
   const judged = new Promise<null>((resolve) => {
     judge.pass = () => resolve(null);
@@ -100,7 +103,7 @@ test('what a client sends while it is judged is not lost', async (t) => {
   whole.end(beginningOf(0, 0));
   const half = call(session, MEMBERS);
   half.write(beginningOf(0, 0).subarray(0, 3));
-  // More than there is room for on the stream.
+  // More than the flow-control window of the stream allows.
   const long = call(session, WATCH);
   for (let i = 0; i < 20_000; i += 1) long.write(beginningOf(0, 0));
   await new Promise((resolve) => session.ping(resolve));
@@ -117,7 +120,7 @@ test('what a client sends while it is judged is not lost', async (t) => {
   t.pass('the client got room for the rest');
 });
 
-test('messages that are not whole share a fixed amount of memory, and the oldest make room', async (t) => {
+test('incomplete messages share a fixed memory budget, and the oldest are evicted', async (t) => {
   const url = await serve(t, {}, { knownBytes: 200_000 });
   const sessions = [dial(t, url), dial(t, url)];
   const ended: number[] = [];
@@ -142,7 +145,7 @@ test('messages that are not whole share a fixed amount of memory, and the oldest
   t.equal((await asked).status, 429);
 });
 
-test('a message that does not come to its end is given up, and a quiet watch is not', async (t) => {
+test('an incomplete message times out, but an idle watch does not', async (t) => {
   const url = await serve(t, {}, { wholeMs: 100 });
   const session = dial(t, url);
   const watch = call(session, WATCH);
@@ -161,7 +164,7 @@ test('a message that does not come to its end is given up, and a quiet watch is 
   t.equal(isOver, false);
 });
 
-/** A replica that counts who asks how far a watch is. */
+/** A replica that counts the queries for a watch's progress. */
 class Counting extends FakeReplica {
   asked = 0;
 
@@ -174,7 +177,7 @@ class Counting extends FakeReplica {
 const PROGRESS = Buffer.from(WatchRequest.encode({ progress_request: {} }, 5));
 const ASKED = 100_000;
 
-test('a client that leaves its answers unread gets no more of them, and all once it reads', async (t) => {
+test('a client that does not read its responses gets backpressure, and receives them all once it reads', async (t) => {
   const replica = new Counting();
   const url = await serve(t, { replica });
   const watch = call(dial(t, url), WATCH);
@@ -190,7 +193,7 @@ test('a client that leaves its answers unread gets no more of them, and all once
   await until(() => bytes > 0 && bytes % ASKED === 0, 'all answers to come');
 });
 
-test('a client that never reads is cut', async (t) => {
+test('a client that never reads is disconnected', async (t) => {
   const replica = new Counting();
   const url = await serve(t, { replica }, { ms: 200, waitingBytes: 100_000 });
   const session = dial(t, url);
@@ -200,14 +203,14 @@ test('a client that never reads is cut', async (t) => {
   t.ok(replica.asked < ASKED / 4, `${replica.asked} answers`);
 });
 
-test('a WebSocket that leaves its answers unread gets no more of them, and all once it reads', async (t) => {
+test('a WebSocket that does not read its responses gets backpressure, and receives them all once it reads', async (t) => {
   const replica = new Counting();
   const url = await serve(t, { replica });
   const socket = new WebSocket(`${url.replace('http', 'ws')}/v3/watch`);
   t.teardown(() => socket.terminate());
   await once(socket, 'open');
   socket.pause();
-  // Each text asks a thousand times. The system keeps some MB of the answers.
+  // Each text frame holds a thousand requests. The operating system buffers a few MB of the responses.
   const text = Array<string>(1_000).fill('{"progress_request":{}}').join('\n');
   const texts = 300;
   for (let i = 0; i < texts; i += 1) socket.send(text);
@@ -225,7 +228,9 @@ test('a WebSocket that leaves its answers unread gets no more of them, and all o
   await until(() => answers === texts * 1_000, 'all answers to come');
 });
 
-test('connections of strangers leave room for others', { skip: process.platform !== 'linux' }, async (t) => {
+test('unauthenticated connections do not crowd out other clients', {
+  skip: process.platform !== 'linux',
+}, async (t) => {
   const [port = 0] = await freePorts(1);
   const program = path.join(t.testdir(), 'kvd.cjs');
   const limit = `execFileSync('prlimit', ['--nofile=400', '--pid', String(process.pid)]);`;
@@ -248,7 +253,7 @@ test('connections of strangers leave room for others', { skip: process.platform 
     t.teardown(() => socket.destroy());
     socket.on('error', () => undefined);
     socket.write('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
-    // The answer says that it was accepted.
+    // A response shows that the connection was accepted.
     t.ok((await Promise.race([once(socket, 'data'), once(socket, 'close')]))[0] instanceof Buffer);
   }
   t.notOk(known.destroyed, 'whoever has asked stays');

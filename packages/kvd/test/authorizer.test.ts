@@ -1,4 +1,7 @@
-/** Who may use what a replica answers by itself, also when its state is behind or it has none. */
+/**
+ * Tests authorization of the requests that a replica serves locally, including when its state is stale or it has no
+ * state.
+ */
 import { ADMIN, ANY_TOKEN, type AuthReport, type Refusal, type Response } from '@kvd/protocol';
 import { test } from 'tap';
 import { Authorizer } from '../src/rights/authorizer.js';
@@ -33,7 +36,7 @@ function doorOf(isWitness: boolean, world: World, isNewWithTls = false): Authori
   });
 }
 
-test('a replica whose state is behind goes by what the leader says', async (t) => {
+test("a replica with stale state authorizes by the leader's response", async (t) => {
   const world: World = { leader: ANN, here: REFUSED };
   const door = doorOf(false, world);
   t.equal(await door.refusalOf(ANY_TOKEN, 'a'), null, 'a token that is new here');
@@ -54,7 +57,7 @@ test('a replica whose state is behind goes by what the leader says', async (t) =
   t.equal(await door.refusalOf(ADMIN, ''), null, 'where a member is old, rights are off');
 });
 
-test('a witness that hears that rights are on forgets whom it let in before', async (t) => {
+test('a witness that learns that authentication is enabled drops its cached authorizations', async (t) => {
   const world: World = { leader: OFF, here: null };
   const door = doorOf(true, world);
   t.equal(await door.refusalOf(ADMIN, ''), null);
@@ -64,7 +67,7 @@ test('a witness that hears that rights are on forgets whom it let in before', as
   t.match(await door.refusalOf(ANY_TOKEN, ''), { code: 'KVD_UNAUTHENTICATED' });
 });
 
-test('a witness lets in whom the leader lets in, and remembers', async (t) => {
+test('a witness authorizes through the leader and caches the result', async (t) => {
   const world: World = { leader: null, here: null };
   const fresh = doorOf(true, world);
   t.equal(await fresh.refusalOf(ANY_TOKEN, ''), null, 'its status is no secret');
@@ -92,7 +95,7 @@ test('a witness lets in whom the leader lets in, and remembers', async (t) => {
   t.equal(await open.refusalOf(ADMIN, ''), null, 'it has heard that rights are off');
 });
 
-test('a new replica with TLS lets nobody in until it knows whether rights are on', async (t) => {
+test('a new replica with TLS rejects all requests until it knows whether authentication is enabled', async (t) => {
   const world: World = { leader: null, here: null };
   const door = doorOf(false, world, true);
   for (const needs of [ADMIN, ANY_TOKEN])
@@ -109,7 +112,7 @@ test('a new replica with TLS lets nobody in until it knows whether rights are on
   t.equal(await open.refusalOf(ADMIN, ''), null);
 });
 
-test('any number of strangers ask the leader little', async (t) => {
+test('a flood of unauthenticated requests causes only a bounded number of queries to the leader', async (t) => {
   let asked = 0;
   const door = new Authorizer({
     isWitness: false,
@@ -133,7 +136,7 @@ test('any number of strangers ask the leader little', async (t) => {
   t.ok(asked <= 300, `${asked} questions`);
 });
 
-test('invented tokens leave room for the questions about tokens that are known', async (t) => {
+test('invalid tokens cannot crowd out the leader queries for valid tokens', async (t) => {
   const waiting: (() => void)[] = [];
   const door = new Authorizer({
     isWitness: false,
@@ -157,7 +160,7 @@ test('invented tokens leave room for the questions about tokens that are known',
   t.ok((await Promise.all(others)).every((verdict) => verdict !== null));
 });
 
-test('a new replica with TLS that is stuck on an apply failure judges by its own state', async (t) => {
+test('a new replica with TLS that is stuck on an apply failure authorizes from its own state', async (t) => {
   const world: World = { leader: null, here: null };
   const door = doorOf(false, world, true);
   t.match(await door.refusalOf(ANY_TOKEN, 'a'), { code: 'KVD_UNAVAILABLE' });

@@ -1,4 +1,4 @@
-/** The parts of the client that decide without a socket: which address is next, ranges of keys, queues. */
+/** Tests client logic that needs no socket: endpoint selection, key ranges and the FIFO queue. */
 import { Fifo, KvdError, prefixEnd, type Welcome } from '@kvd/protocol';
 import t from 'tap';
 import { isEmptyRange, toRange } from '../src/bytes.js';
@@ -11,7 +11,7 @@ function welcome(leaderId: number, ...members: [id: number, address: string][]):
   return { type: 'welcome', protocolVersion: 1, clusterId: '', replicaId: 1, leaderId, members: named };
 }
 
-t.test('the leader is tried first, then given addresses, then learned ones', async (t) => {
+t.test('the leader is tried first, then configured addresses, then discovered ones', async (t) => {
   const roster = new EndpointList(['a:1', 'b:1'], () => 0);
   t.equal(roster.pick(0, none), 'a:1');
   roster.learn(welcome(3, [1, 'a:1'], [2, 'b:1'], [3, 'c:1'], [4, 'd:1']));
@@ -22,7 +22,7 @@ t.test('the leader is tried first, then given addresses, then learned ones', asy
   t.same(order, ['c:1', 'a:1', 'b:1', 'd:1']);
 });
 
-t.test('an address that fails is left alone for longer each time, until it works', async (t) => {
+t.test('a failing address is retried with exponential backoff until it succeeds', async (t) => {
   const roster = new EndpointList(['a:1'], () => 1);
   const waits: number[] = [];
   let nowMs = 0;
@@ -39,7 +39,7 @@ t.test('an address that fails is left alone for longer each time, until it works
   t.equal(roster.errors().get('a:1'), undefined);
 });
 
-t.test('the address with the fewest failures is preferred, and one to avoid is not used', async (t) => {
+t.test('the address with the fewest failures is preferred, and an avoided address is not used', async (t) => {
   const roster = new EndpointList(['a:1', 'b:1'], () => 0);
   roster.failed('a:1', 0, new Error('x'));
   t.equal(roster.pick(10_000, none), 'b:1');
@@ -49,46 +49,49 @@ t.test('the address with the fewest failures is preferred, and one to avoid is n
   t.equal(roster.mayTry('b:1', 10_100), false, 'a failure does not shorten it');
 });
 
-t.test('another cluster has taken the place of ours when it answers where most members were', async (t) => {
-  const foreign = new KvdError('KVD_WRONG_CLUSTER', 'this is cluster d, not c');
-  const gone = new KvdError('KVD_UNAVAILABLE', 'refused');
-  const setUp = () => {
-    const roster = new EndpointList(['a:1', 'stray:1'], () => 0);
-    roster.succeeded('a:1', true);
-    roster.learn(welcome(1, [1, 'a:1'], [2, 'b:1'], [3, 'c:1']));
-    return roster;
-  };
-  const most = setUp();
-  most.failed('a:1', 0, foreign);
-  t.equal(most.isDisplaced(0), false);
-  most.failed('b:1', 20, foreign);
-  t.equal(most.isDisplaced(20), true);
+t.test(
+  'the cluster counts as replaced when another cluster responds at the addresses of most members',
+  async (t) => {
+    const foreign = new KvdError('KVD_WRONG_CLUSTER', 'this is cluster d, not c');
+    const gone = new KvdError('KVD_UNAVAILABLE', 'refused');
+    const setUp = () => {
+      const roster = new EndpointList(['a:1', 'stray:1'], () => 0);
+      roster.succeeded('a:1', true);
+      roster.learn(welcome(1, [1, 'a:1'], [2, 'b:1'], [3, 'c:1']));
+      return roster;
+    };
+    const most = setUp();
+    most.failed('a:1', 0, foreign);
+    t.equal(most.isDisplaced(0), false);
+    most.failed('b:1', 20, foreign);
+    t.equal(most.isDisplaced(20), true);
 
-  const longAgo = setUp();
-  longAgo.failed('a:1', 0, foreign);
-  longAgo.succeeded('c:1', true);
-  longAgo.failed('b:1', 60_000, foreign);
-  t.equal(longAgo.isDisplaced(60_000), false, 'the answer of a:1 is too old to count');
+    const longAgo = setUp();
+    longAgo.failed('a:1', 0, foreign);
+    longAgo.succeeded('c:1', true);
+    longAgo.failed('b:1', 60_000, foreign);
+    t.equal(longAgo.isDisplaced(60_000), false, 'the answer of a:1 is too old to count');
 
-  const stray = setUp();
-  for (let ms = 0; ms <= 600_000; ms += 5_000) {
-    for (const address of ['a:1', 'b:1', 'c:1']) stray.failed(address, ms, gone);
-    stray.failed('stray:1', ms, foreign);
-    t.equal(stray.isDisplaced(ms), false, 'our cluster was never there, and may come back');
-  }
+    const stray = setUp();
+    for (let ms = 0; ms <= 600_000; ms += 5_000) {
+      for (const address of ['a:1', 'b:1', 'c:1']) stray.failed(address, ms, gone);
+      stray.failed('stray:1', ms, foreign);
+      t.equal(stray.isDisplaced(ms), false, 'our cluster was never there, and may come back');
+    }
 
-  const smaller = setUp();
-  const tryAll = (ms: number): boolean => {
-    smaller.failed('a:1', ms, foreign);
-    for (const address of ['b:1', 'c:1']) smaller.failed(address, ms, gone);
-    return smaller.isDisplaced(ms);
-  };
-  t.equal(tryAll(0), false);
-  t.equal(tryAll(9_000), false);
-  smaller.succeeded('b:1', true);
-  t.equal(tryAll(11_000), false, 'our cluster has answered since');
-  t.equal(tryAll(21_000), true);
-});
+    const smaller = setUp();
+    const tryAll = (ms: number): boolean => {
+      smaller.failed('a:1', ms, foreign);
+      for (const address of ['b:1', 'c:1']) smaller.failed(address, ms, gone);
+      return smaller.isDisplaced(ms);
+    };
+    t.equal(tryAll(0), false);
+    t.equal(tryAll(9_000), false);
+    smaller.succeeded('b:1', true);
+    t.equal(tryAll(11_000), false, 'our cluster has answered since');
+    t.equal(tryAll(21_000), true);
+  },
+);
 
 t.test('a prefix ends at the first key beyond it', async (t) => {
   t.same([...prefixEnd(Buffer.from('ab'))], [...Buffer.from('ac')]);
@@ -111,7 +114,7 @@ t.test('prefix, from and to bound a range together', async (t) => {
   t.equal(isEmptyRange(toRange({ from: 'b' })), false);
 });
 
-t.test('a queue keeps its order when it drops its front', async (t) => {
+t.test('a FIFO queue keeps its order when it discards its consumed front', async (t) => {
   const queue = new Fifo<number>();
   let next = 0;
   let expected = 0;

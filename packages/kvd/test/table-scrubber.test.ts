@@ -1,4 +1,4 @@
-/** Tests the daily check of the tables with a clock that the test moves. */
+/** Tests the daily scrub of the tables, using a fake clock. */
 import { test } from 'tap';
 import { StoreError } from '@kvd/store';
 import { TableScrubber } from '../src/storage/table-scrubber.js';
@@ -39,7 +39,7 @@ test('the tables are checked once a day, even after a check that failed', async 
   t.strictSame(await pass(24), ['check', 'tables-checked']);
 });
 
-test('the tables are checked at once when the disk could not read, and again a day later', async (t) => {
+test('the tables are checked immediately after a disk read error, and again a day later', async (t) => {
   const { watch, pass } = watchOf([null, null, new StoreError('damaged', 'it cannot be read: EIO')]);
   await pass(20);
   watch.hurry();
@@ -59,7 +59,7 @@ test('damage is reported once', async (t) => {
   t.strictSame(await pass(100), []);
 });
 
-test('a check under way ends with the daemon and reports nothing', async (t) => {
+test('a check in progress is aborted at shutdown and reports nothing', async (t) => {
   const { watch, clock, pass } = watchOf([new StoreError('damaged', 'cut short')]);
   clock.pass(24 * HOUR_MS);
   watch.stop();

@@ -1,4 +1,4 @@
-/** Tests that the judges of the data model object to what is wrong, and to nothing else. */
+/** Tests that the invariant checkers of the data model report violations, and nothing else. */
 import {
   type Command,
   type CommandResult,
@@ -31,7 +31,7 @@ function batch(clusterMs: number, ...commands: Command[]): Batch {
   };
 }
 
-/** Revision 1: k = a; 2: k = b; 3: k is gone. Compacted at 2. */
+/** Revision 1: k = a; 2: k = b; 3: k is deleted. Compacted at 2. */
 function told(): Reference {
   const reference = new Reference();
   reference.apply(2, batch(0, put('a'), put('b'), { type: 'delete', origin: NO_ORIGIN, key }));
@@ -39,7 +39,7 @@ function told(): Reference {
   return reference;
 }
 
-test('a read of the past gets the value of its revision, and an error only for a true reason', (t) => {
+test('a historical read must return the value at its revision, or an error with a valid reason', (t) => {
   const reference = told();
   const get = (revision: number) =>
     ({ type: 'get', timeoutMs: 1, consistency: 'linearizable', key, revision }) as const;
@@ -86,7 +86,7 @@ test('a read of the past gets the value of its revision, and an error only for a
   t.end();
 });
 
-test('the ledger objects to leases that end early, lost money and changed fates', (t) => {
+test('the ledger detects leases that expire early, lost money and changed outcomes', (t) => {
   let nowMs = 0;
   let leaders = 0;
   const time = { nowMs: () => nowMs, fastest: 1, tickMs: 20, leadersSince: () => leaders };
@@ -114,7 +114,7 @@ test('the ledger objects to leases that end early, lost money and changed fates'
   t.end();
 });
 
-test('the ledger objects to writes of an earlier lock holder, lost increments and made-up answers', (t) => {
+test('the ledger detects writes by a previous lock holder, lost increments and fabricated responses', (t) => {
   const time = { nowMs: () => 0, fastest: 1, tickMs: 20, leadersSince: () => 0 };
   const ledger = new Ledger(told(), { gave: () => true }, time);
   ledger.tookLock('lock0', 10);
@@ -134,7 +134,7 @@ test('the ledger objects to writes of an earlier lock holder, lost increments an
   t.end();
 });
 
-// What replicas tell
+// Monotonic reads
 
 const first = { replicaId: 1, incarnation: 'a1' };
 const second = { replicaId: 2, incarnation: 'a2' };
@@ -161,7 +161,10 @@ const watch = (fromRevision: number): WatchRequest => ({
 });
 const done = (result: CommandResult): Response => ({ type: 'result', result });
 
-/** A judge for replicas where every command led to revision 5, compacted at 3, and that load their state when told. */
+/**
+ * A checker for replicas on which every command led to revision 5, compacted at 3. Incrementing `time.loads` simulates
+ * a reload of their state.
+ */
 function doors() {
   const time = { nowMs: 0, loads: 1 };
   const states: StatesView = {
@@ -180,7 +183,7 @@ function doors() {
   };
 }
 
-test('no replica tells anything older than it told before', (t) => {
+test('a replica never reports an older revision than it reported before', (t) => {
   const { judge, time } = doors();
   const early = judge.asks(first, look());
   judge.asks(first, write)(done({ type: 'put', revision: 5 }));
@@ -206,7 +209,7 @@ test('no replica tells anything older than it told before', (t) => {
   t.end();
 });
 
-test('refusals, events and progress tell of revisions, too', (t) => {
+test('rejections, events and progress notifications also count as reporting a revision', (t) => {
   const tells = (name: string, tell: (judge: MonotonicReadChecker) => void, revision: number): void => {
     const { judge } = doors();
     tell(judge);
@@ -241,7 +244,7 @@ test('refusals, events and progress tell of revisions, too', (t) => {
   t.end();
 });
 
-test('a watch from now on begins after all that any replica told before', (t) => {
+test('a watch from now on starts after every revision that any replica has reported', (t) => {
   const { judge } = doors();
   const early = judge.watches(second, watch(0));
   judge.asks(first, write)(done({ type: 'put', revision: 5 }));
@@ -256,7 +259,7 @@ test('a watch from now on begins after all that any replica told before', (t) =>
   t.end();
 });
 
-test('a watch from now on misses nothing that is asked for there later', (t) => {
+test('a watch from now on misses no write that is later sent to the same replica', (t) => {
   const { judge } = doors();
   const earlier = judge.asks(first, write);
   const opened = judge.watches(first, watch(0));
@@ -271,7 +274,7 @@ test('a watch from now on misses nothing that is asked for there later', (t) => 
   t.end();
 });
 
-test('numbers of journals and queues have no gap, and nothing is in them twice', (t) => {
+test('the sequence numbers of journals and queues have no gaps, and nothing is added twice', (t) => {
   const revision = (number: number, ...entries: readonly [key: string, value: string][]): PlainRevision => ({
     revision: number,
     note: { wallMs: 0, session: 0, sequence: 0, idempotencyKey: key, principal: '', reason: '' },

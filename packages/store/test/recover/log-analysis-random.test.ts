@@ -1,7 +1,7 @@
 /**
- * Compares the verdicts with the truth. Acceptors promise, accept, learn and lose messages at random, and
- * some of them survive. The test knows what was really chosen, and no verdict may contradict it.
- * KVD_TEST_SEED=… repeats a run.
+ * Randomized test of recovery's log analysis against ground truth. Acceptors promise, accept, learn and lose messages
+ * at random, and some of them survive. The test knows what was really chosen, and no verdict may contradict it. Set
+ * KVD_TEST_SEED=… to reproduce a run.
  */
 import {
   type Ballot,
@@ -32,7 +32,7 @@ interface Acceptor {
 
 interface Leader {
   readonly ballot: Ballot;
-  /** Its promises showed that everything through this slot is chosen, so it proposes nothing there. */
+  /** The promises it received showed that everything through this slot is chosen, so it proposes nothing there. */
   readonly known: Slot;
   readonly bound: Map<Slot, string>;
 }
@@ -74,7 +74,7 @@ class Run {
     return slot;
   }
 
-  /** Picks the survivors at random. Some have a damaged log that forgot some entries. */
+  /** Picks the survivors at random. Some have a corrupt log that has lost entries. */
   survivors(): SurvivorLog[] {
     const left = this.acceptors.filter(() => this.dice(2) === 0);
     return left.map(({ member, promised, known, accepted }) => {
@@ -120,7 +120,7 @@ class Run {
     this.leaders.push({ ballot, known, bound });
   }
 
-  /** Usually the last leader; sometimes an old one that does not know of the new one. */
+  /** The proposer is usually the latest leader, and sometimes a stale one that is unaware of its successor. */
   private propose(): void {
     const leader = this.dice(4) > 0 ? this.leaders.at(-1) : this.pick(this.leaders);
     const slot = 2 + this.dice(SLOTS);
@@ -165,7 +165,7 @@ function valueOf({ value }: LogEntry): string {
   return value.type === 'batch' ? Buffer.from(value.bytes).toString() : value.type;
 }
 
-/** Returns where the verdicts contradict the truth. */
+/** Returns the verdicts that contradict the ground truth. */
 function contradictions(run: Run, logs: readonly SurvivorLog[], judgement: LogAnalysis): string[] {
   const { truth } = run;
   const wrong: string[] = [];
