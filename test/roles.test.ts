@@ -1,6 +1,6 @@
 /**
- * Roles that are killed and restored while the log is out of space or a snapshot is being installed. The
- * tests move the replicas by hand, because each case needs two faults within one write.
+ * Roles that are killed and restored while the log is out of space or a snapshot is being installed. The tests step the
+ * replicas manually, because each case needs two faults within one write.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, NO_ORIGIN } from '@kvd/protocol';
@@ -34,7 +34,7 @@ async function withFailedLog(t: Test): Promise<Cast> {
   return cast;
 }
 
-test('a replica whose log has failed counts again only when its log has taken a write, which it tries by itself', async (t) => {
+test('a replica whose log has failed counts as healthy again only after a test write, which it attempts automatically, succeeds', async (t) => {
   const { cluster, leader, follower, third } = await withFailedLog(t);
   const { disk, replica } = cluster.at(follower);
   const { standing } = cluster.at(leader).replica.membership;
@@ -42,7 +42,7 @@ test('a replica whose log has failed counts again only when its log has taken a 
   t.match(standing.whyMute(member), /its log takes no writes/);
   t.equal(standing.isReachable(member), true);
   t.equal(standing.successor, third);
-  // Nobody writes. The log can be read again, but the disk is still full.
+  // No client writes. The log can be read again, but the disk is still full.
   replica.recoverLog((error) => {
     t.equal(error, null);
     disk.log?.failWrites(new StoreError('no-space', 'the disk is full'), 'once');
@@ -59,7 +59,7 @@ test('a replica whose log has failed counts again only when its log has taken a 
   t.equal(standing.whyMute(member), '');
 });
 
-/** Lets the replicas settle, and promises run too: the verification of a log consists of them. */
+/** Lets the replicas settle, and also lets JavaScript promises resolve, because log verification is asynchronous. */
 async function settleAll(cluster: HandCluster): Promise<void> {
   for (let i = 0; i < 50; i += 1) {
     await new Promise((resolve) => setImmediate(resolve));
@@ -68,8 +68,8 @@ async function settleAll(cluster: HandCluster): Promise<void> {
 }
 
 /**
- * Asserts that the write of `k`, which leader and follower acknowledged, survives the death of the leader.
- * The third replica, which lacks it, is connected again.
+ * Asserts that the write of `k`, which the leader and the follower acknowledged, survives the loss of the leader. The
+ * third replica, which lacks the write, is reconnected.
  */
 function assertKept(t: Test, { cluster, leader, follower, third }: Cast): void {
   cluster.isolate(leader);
@@ -119,7 +119,7 @@ test('an acceptor that is restored before its log was recovered loses no acknowl
   assertKept(t, cast);
 });
 
-test('a replica finishes the installation of a snapshot that its sender no longer has', async (t) => {
+test('a replica finishes installing a snapshot that the sender no longer has', async (t) => {
   const { cluster, leader, follower, third } = await startCast({
     alpha: 8,
     inFlightSlots: 4,
@@ -145,8 +145,8 @@ test('a replica finishes the installation of a snapshot that its sender no longe
     return frame;
   };
   cluster.until(() => isInstalling, two);
-  // Killing the learner drops the snapshot that the leader was sending. Then the last request for it arrives
-  // again.
+  // Killing the learner drops the snapshot that the leader was sending. Then a duplicate of the last fetch request
+  // arrives.
   const { replica } = cluster.at(leader);
   replica.killRole('learner');
   replica.onPeerFrame(cluster.at(follower).identity, lastFetch);
@@ -166,7 +166,7 @@ test('a learner that was killed while it re-read a failed state trusts that stat
   cluster.done(cluster.mutate(leader, put('a')));
   const isDistrusted = (): boolean => /could not be written/.test(replica.status().reason);
   cluster.until(isDistrusted);
-  // The state is read again after a second. That ends only when the learner is dead.
+  // The state is re-read after a second. The read completes only after the learner has been killed.
   cluster.at(follower).hangs = true;
   cluster.pass(1_100);
   t.ok(cluster.at(follower).completions.length > 0, 'it is being read');
@@ -184,7 +184,7 @@ test('a learner that was killed while it re-read a failed state trusts that stat
   t.equal(state.stateHash, cluster.at(leader).state.stateHash);
 });
 
-test('a state that failed twice is read again when the peers that had another are gone', async (t) => {
+test('a state that failed twice is re-read from disk when no peer is left to supply a snapshot', async (t) => {
   const { cluster, leader, follower } = await startCast();
   const { disk, replica } = cluster.at(follower);
   const failState = (): void => {
@@ -197,7 +197,7 @@ test('a state that failed twice is read again when the peers that had another ar
     cluster.pass(100);
     await settleAll(cluster);
   }
-  // Now a peer's state is preferred to what the disk holds, which was read once already.
+  // Now a peer's state is preferred to the one on disk, which has already been re-read once.
   failState();
   cluster.pass(1_100);
   await settleAll(cluster);
@@ -211,8 +211,9 @@ test('a state that failed twice is read again when the peers that had another ar
   t.equal(replica.status().reason, '');
 });
 
-test('a replica goes on when a write of a snapshot reports an error, but is on disk all the same', async (t) => {
-  // How many writes succeed before the one that fails. The last write makes the snapshot the state.
+test('a replica recovers when a snapshot write reports an error although it reached the disk', async (t) => {
+  // `before` is the number of writes that succeed before the one that fails. The last write installs the snapshot as
+  // the state.
   for (let before = 0; before < 6; before += 1) {
     const { cluster, leader, follower, third } = await startCast({
       alpha: 4,

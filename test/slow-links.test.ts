@@ -1,6 +1,7 @@
 /**
- * Clusters whose links carry a megabyte a second or less. A message that is resent because its answer is late
- * delays everything behind it, which can overload the link for good. Time is moved by hand.
+ * Clusters whose network links carry one megabyte per second or less. A message that is retransmitted because its
+ * response is late delays everything behind it, which can congest the link permanently. The tests advance time
+ * manually.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
@@ -26,7 +27,7 @@ function burst(cluster: HandCluster, at: ReplicaId, count: number, bytes: number
   return Array.from({ length: count }, (_, i) => cluster.mutate(at, put(`b${i}`, bytes), 600_000));
 }
 
-/** Seconds until `isSo`. */
+/** Advances time until `isSo` is true, and returns the seconds that passed. */
 function secondsUntil(cluster: HandCluster, isSo: () => boolean, ids?: readonly ReplicaId[]): number {
   const from = cluster.nowMs;
   cluster.until(isSo, ids);
@@ -41,7 +42,7 @@ for (const [count, bytes, rate] of [
   [4, 900 * KB, 200 * KB],
 ] as const) {
   const size = (count * bytes) / rate;
-  test(`a leader stays leader while ${count} values of ${bytes / KB} KB go to its only follower at ${rate / KB} KB/s`, async (t) => {
+  test(`the leader keeps its leadership while ${count} values of ${bytes / KB} KB are sent to its only follower at ${rate / KB} KB/s`, async (t) => {
     const { cluster, leader, follower, third } = await startCast();
     cluster.isolate(third);
     cluster.slowDown(leader, follower, rate);
@@ -55,7 +56,7 @@ for (const [count, bytes, rate] of [
     t.ok(afterS < size, `a small value after them took ${afterS} s`);
   });
 
-  test(`writes go on when the leader ends with ${count} values of ${bytes / KB} KB under way at ${rate / KB} KB/s`, async (t) => {
+  test(`writes resume when the leader is lost with ${count} values of ${bytes / KB} KB in flight at ${rate / KB} KB/s`, async (t) => {
     const { cluster, leader, follower, third } = await startCast();
     for (const [a, b] of [
       [leader, follower],
@@ -73,7 +74,7 @@ for (const [count, bytes, rate] of [
   });
 }
 
-/** Counts the long messages that arrive at each replica. */
+/** Counts the large messages that arrive at each replica. */
 function countLong(cluster: HandCluster): Map<ReplicaId, number> {
   const counts = new Map<ReplicaId, number>();
   cluster.onFrame = (to, frame) => {
@@ -83,7 +84,7 @@ function countLong(cluster: HandCluster): Map<ReplicaId, number> {
   return counts;
 }
 
-test('reads are answered while values are on their way', async (t) => {
+test('reads are served while large values are in flight', async (t) => {
   const { cluster, leader, follower, third } = await startCast();
   for (const other of [follower, third]) cluster.slowDown(leader, other, MB);
   const answers = burst(cluster, leader, 8, 500 * KB);
@@ -102,7 +103,7 @@ test('reads are answered while values are on their way', async (t) => {
   t.strictSame(cluster.leaders(), [leader]);
 });
 
-test('a value crosses a slow line once, though another follower has accepted it long before', async (t) => {
+test('a value is sent over a slow link only once, even if another follower accepted it much earlier', async (t) => {
   const { cluster, leader, follower, third } = await startCast();
   cluster.slowDown(leader, follower, MB);
   const counts = countLong(cluster);
@@ -114,7 +115,7 @@ test('a value crosses a slow line once, though another follower has accepted it 
   t.strictSame([counts.get(follower), counts.get(third)], [8, 8]);
 });
 
-test('a value crosses a slow line once, though the leader waits for it', async (t) => {
+test('a value is sent over a slow link only once, even if the leader is waiting for that follower', async (t) => {
   const { cluster, leader, follower, third } = await startCast();
   cluster.isolate(third);
   cluster.slowDown(leader, follower, MB);

@@ -1,7 +1,7 @@
 /**
- * Checks the structure of the packages: which package may import which (ARCHITECTURE, "Packages"), that each
- * declares what it imports, that no files import each other in a circle, and that the core and its driver use
- * no clock, timer, randomness or promise.
+ * Checks the structure of the packages: which package may import which (ARCHITECTURE, "Packages"), that each declares
+ * what it imports, that there are no import cycles, and that the core and its driver use no clock, timer, randomness or
+ * promise.
  */
 import { spawnSync } from 'node:child_process';
 import fs from 'node:fs';
@@ -103,9 +103,9 @@ for (const name of packageNames()) {
   });
 }
 
-test('the parts of the store use only those below them, and only through their doors', (t) => {
+test('the layers of the store import only lower layers, and only through their entry points', (t) => {
   const parts = ['index.ts', 'rescue', 'running', 'leveldb'];
-  /** Counts from the top. What all parts stand on is lowest, and has no door. */
+  /** Layer depth, counted from the top. Code that all layers share is the lowest, and has no entry point. */
   const depthOf = (file: string): number => {
     const depth = parts.indexOf(file.split('/')[3] ?? '');
     return depth < 0 ? parts.length : depth;
@@ -123,7 +123,7 @@ test('the parts of the store use only those below them, and only through their d
   t.end();
 });
 
-test('the search for a cycle finds one', (t) => {
+test('the cycle detector finds an import cycle', (t) => {
   const imports = { a: ['b', 'c'], b: ['c'], c: ['d'], d: ['b'] };
   t.strictSame(cycleIn(new Map(Object.entries(imports))), ['b', 'c', 'd', 'b']);
   t.strictSame(cycleIn(new Map(Object.entries({ ...imports, d: [] }))), []);
@@ -176,8 +176,8 @@ test('a launcher starts the bundle, unless the modules are newer or another modu
   t.end();
 });
 
-test('in a fresh clone every command gets as far as the installation', (t) => {
-  // Not in a folder of this checkout, where its packages would be found.
+test('in a fresh clone every script gets as far as installing the dependencies', (t) => {
+  // Outside this checkout, where its packages would be resolved.
   const clone = fs.mkdtempSync(path.join(tmpdir(), 'kvd-clone-'));
   t.teardown(() => fs.rmSync(clone, { recursive: true }));
   fs.cpSync(path.join(root, 'scripts'), path.join(clone, 'scripts'), { recursive: true });
@@ -194,7 +194,7 @@ test('in a fresh clone every command gets as far as the installation', (t) => {
   t.end();
 });
 
-test('a failure of any kind is reported with its name, then comes the total, and no folder stays', (t) => {
+test('the test runner reports any kind of failure by name, then the total, and leaves no temporary directory', (t) => {
   const checkout = linkedCheckout(t.testdir({ tmp: {}, checkout: { test: {} } }), {
     'circular.test.ts': `
       import { test } from 'tap';
@@ -241,13 +241,13 @@ test('a failure of any kind is reported with its name, then comes the total, and
   t.end();
 });
 
-test('every bug that the drills plant still finds the module that it changes', (t) => {
+test('every bug that the drills plant still finds the module that it patches', (t) => {
   const folder = path.join(root, 'test/support/plants');
   const imports = fs
     .readdirSync(folder)
     .map((name) => `--import=${pathToFileURL(path.join(folder, name)).href}`);
   for (const program of ['/bin/kvd', '/bin/kvctl']) {
-    // A plant looks only at the name of the program, which need not run.
+    // A planted bug checks only the program's name, so the program need not run.
     const { status, stderr } = spawnSync(process.execPath, [...imports, '-e', '', program], {
       encoding: 'utf8',
     });
@@ -256,7 +256,7 @@ test('every bug that the drills plant still finds the module that it changes', (
   t.end();
 });
 
-test('the search for impure code finds every forbidden name', (t) => {
+test('the check for nondeterministic code finds every forbidden name', (t) => {
   const found = (text: string) => impurities('x.ts', text).map((line) => line.split(' ').at(-1));
   t.strictSame(found('const a = Date.now() + performance.now();'), ['Date', 'performance']);
   t.strictSame(found('setTimeout(f, 1); setInterval(f, 1); process.exit();'), [
@@ -284,7 +284,10 @@ test('the search for impure code finds every forbidden name', (t) => {
   t.end();
 });
 
-/** A checkout like this one, but with other tests. All but the scripts are links, since scripts look around themselves. */
+/**
+ * A checkout like this one, but with different tests. Everything except the scripts is a symlink; the scripts are
+ * copied because they resolve paths relative to their own location.
+ */
 function linkedCheckout(directory: string, tests: Readonly<Record<string, string>>): string {
   const checkout = path.join(directory, 'checkout');
   for (const name of fs.readdirSync(root)) {
@@ -329,7 +332,7 @@ function relativeImportsOf(file: string): string[] {
   return relative.map((specifier) => path.join(path.dirname(file), specifier.replace(/\.js$/, '.ts')));
 }
 
-/** The files of a cycle, the first of them again at the end; empty where there is none. */
+/** The files of an import cycle, with the first repeated at the end; empty if there is no cycle. */
 function cycleIn(imports: ReadonlyMap<string, readonly string[]>): string[] {
   const cleared = new Set<string>();
   const search = (file: string, way: readonly string[]): string[] => {
@@ -400,7 +403,7 @@ function isMemberName(node: ts.Identifier): boolean {
   );
 }
 
-/** Names that a file imports or declares itself. There they do not mean the global. */
+/** Names that a file imports or declares itself, which shadow the globals of the same name. */
 function declaredNames(source: ts.SourceFile): Set<string> {
   const names = new Set<string>();
   const visit = (node: ts.Node): void => {

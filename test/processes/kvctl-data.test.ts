@@ -123,7 +123,7 @@ t.test('kvctl on one replica', async (t) => {
     await check(t, ['del', 'b', '--if-revision', '3', '-o', 'json'], 0, '{"revision":4,"deleted":1}\n');
   });
 
-  await t.test('txn applies one branch, and says what is wrong with bad input', async (t) => {
+  await t.test('txn applies one branch, and reports what is wrong with invalid input', async (t) => {
     const txn = {
       if: [{ key: 'a', value: '2' }],
       then: [{ add: { key: 'n', delta: 5 } }, { get: { key: 'x' } }],
@@ -183,58 +183,61 @@ t.test('kvctl on one replica', async (t) => {
     await check(t, ['put', 'leased', '1', '--lease', lease], 1, '');
   });
 
-  await t.test('log and blame tell who changed a key, and outcome how an operation ended', async (t) => {
-    const log = json((await kvctl(['log', 'a', '-o', 'json'])).stdout);
-    t.match(log, [
-      {
-        revision: 1,
-        principal: 'tester',
-        time: /^\d{4}-/,
-        operation: /^\d+\.1$/,
-        events: [{ type: 'put', key: 'a' }],
-      },
-      { revision: 2, reason: 'better', events: [{ value: '2', previous: { value: '1' } }] },
-    ]);
-    t.equal(log.length, 2);
-    t.match(json((await kvctl(['log', '--prefix', 'b', '--limit', '1', '-o', 'json'])).stdout), [
-      { revision: 3 },
-    ]);
-    t.match(json((await kvctl(['log', '--from-revision', '4', '--limit', '1', '-o', 'json'])).stdout), [
-      { revision: 4, events: [{ type: 'delete', key: 'b' }] },
-    ]);
-    t.match(
-      (await kvctl(['log', 'a'])).stdout,
-      /^1\t.* tester\n {2}put {4}a\t1\n2\t.* tester {2}\(better\)\n/,
-    );
-    t.match(json((await kvctl(['blame', 'a', '-o', 'json'])).stdout), [
-      { key: 'a', value: '2', modRevision: 2, principal: 'tester', reason: 'better' },
-    ]);
-    t.match(json((await kvctl(['blame', 'b', '--all', '-o', 'json'])).stdout), [
-      { type: 'put', key: 'b', principal: 'tester' },
-      { type: 'delete', key: 'b', previous: { value: '1' } },
-    ]);
-    await check(t, ['blame', 'b'], 1, '');
-    await check(t, ['blame', 'nobody', '--all'], 1, '');
-    const nobody = ['--principal', '', 'put', 'anonymous', '1'];
-    await check(t, nobody, 0, /revision/);
-    t.notOk('principal' in (json((await kvctl(['blame', 'anonymous', '-o', 'json'])).stdout)[0] ?? {}));
-    const operation = String(log[0]?.['operation']);
-    t.match(await kvctl(['outcome', operation, '-o', 'json']), {
-      code: 5,
-      stdout: '{"status":"forgotten"}\n',
-    });
-    const keyed = { method: 'PUT', headers: { 'Idempotency-Key': 'k' }, body: '1' };
-    await fetch(`http://${cluster.address(1)}/v1/kv/keyed`, keyed);
-    t.match(json((await kvctl(['outcome', '--idempotency-key', 'k', '-o', 'json'])).stdout), [
-      { status: 'applied', result: { revision: Number } },
-    ]);
-    t.match(await kvctl(['outcome', '--idempotency-key', 'never', '-o', 'json']), {
-      code: 1,
-      stdout: '{"status":"never"}\n',
-    });
-  });
+  await t.test(
+    'log and blame show who changed a key, and outcome shows how an operation ended',
+    async (t) => {
+      const log = json((await kvctl(['log', 'a', '-o', 'json'])).stdout);
+      t.match(log, [
+        {
+          revision: 1,
+          principal: 'tester',
+          time: /^\d{4}-/,
+          operation: /^\d+\.1$/,
+          events: [{ type: 'put', key: 'a' }],
+        },
+        { revision: 2, reason: 'better', events: [{ value: '2', previous: { value: '1' } }] },
+      ]);
+      t.equal(log.length, 2);
+      t.match(json((await kvctl(['log', '--prefix', 'b', '--limit', '1', '-o', 'json'])).stdout), [
+        { revision: 3 },
+      ]);
+      t.match(json((await kvctl(['log', '--from-revision', '4', '--limit', '1', '-o', 'json'])).stdout), [
+        { revision: 4, events: [{ type: 'delete', key: 'b' }] },
+      ]);
+      t.match(
+        (await kvctl(['log', 'a'])).stdout,
+        /^1\t.* tester\n {2}put {4}a\t1\n2\t.* tester {2}\(better\)\n/,
+      );
+      t.match(json((await kvctl(['blame', 'a', '-o', 'json'])).stdout), [
+        { key: 'a', value: '2', modRevision: 2, principal: 'tester', reason: 'better' },
+      ]);
+      t.match(json((await kvctl(['blame', 'b', '--all', '-o', 'json'])).stdout), [
+        { type: 'put', key: 'b', principal: 'tester' },
+        { type: 'delete', key: 'b', previous: { value: '1' } },
+      ]);
+      await check(t, ['blame', 'b'], 1, '');
+      await check(t, ['blame', 'nobody', '--all'], 1, '');
+      const nobody = ['--principal', '', 'put', 'anonymous', '1'];
+      await check(t, nobody, 0, /revision/);
+      t.notOk('principal' in (json((await kvctl(['blame', 'anonymous', '-o', 'json'])).stdout)[0] ?? {}));
+      const operation = String(log[0]?.['operation']);
+      t.match(await kvctl(['outcome', operation, '-o', 'json']), {
+        code: 5,
+        stdout: '{"status":"forgotten"}\n',
+      });
+      const keyed = { method: 'PUT', headers: { 'Idempotency-Key': 'k' }, body: '1' };
+      await fetch(`http://${cluster.address(1)}/v1/kv/keyed`, keyed);
+      t.match(json((await kvctl(['outcome', '--idempotency-key', 'k', '-o', 'json'])).stdout), [
+        { status: 'applied', result: { revision: Number } },
+      ]);
+      t.match(await kvctl(['outcome', '--idempotency-key', 'never', '-o', 'json']), {
+        code: 1,
+        stdout: '{"status":"never"}\n',
+      });
+    },
+  );
 
-  await t.test('restore-keys puts a deleted folder back, and search finds what is in it', async (t) => {
+  await t.test('restore-keys restores a deleted prefix, and search finds a value under it', async (t) => {
     const client = await cluster.connect();
     await client.put('shop/1', 'one');
     const { revision } = await client.put('shop/2', 'two');
@@ -298,7 +301,7 @@ t.test('kvctl on one replica', async (t) => {
     );
   });
 
-  await t.test('a lock has one holder, until its program ends or stdin is closed', async (t) => {
+  await t.test('a lock has one holder, until its program exits or stdin is closed', async (t) => {
     const holder = start(t, ['lock', 'm', '-o', 'json']);
     await holder.says(/"token"/);
     t.match(json(holder.stdout), [{ lock: 'm', token: Number, key: /^kvd\/lock\/m\/[0-9a-f]{16}$/ }]);
@@ -325,7 +328,7 @@ t.test('kvctl on one replica', async (t) => {
   });
 
   await t.test(
-    'a program is killed when its lock is lost, and writes with its token are refused',
+    'a program is killed when its lock is lost, and writes with its fencing token are rejected',
     async (t) => {
       const script = 'echo "$KVD_LOCK_KEY $KVD_LOCK_TOKEN"; exec sleep 600';
       const holder = start(t, ['lock', 'lost', '--', 'sh', '-c', script]);
@@ -344,7 +347,7 @@ t.test('kvctl on one replica', async (t) => {
     },
   );
 
-  await t.test('an election has a leader that others see', async (t) => {
+  await t.test('an election has a leader that other clients can observe', async (t) => {
     await check(t, ['elect', 'e'], 1, '');
     const leader = start(t, ['elect', 'e', 'host-1', '-o', 'json']);
     await leader.says(/"token"/);
@@ -362,7 +365,7 @@ t.test('kvctl on one replica', async (t) => {
     await check(t, ['--hex', 'elect', '65', 'ff', '-o', 'json'], 0, led);
   });
 
-  await t.test('scripts compare, add, transact and watch', async (t) => {
+  await t.test('scripts run CAS, ADD, TXN and WATCH', async (t) => {
     const script = path.join(root, 'data', 'scripts', 'cas.kvd');
     await check(t, ['run', script, '-o', 'json'], 0, /"failed":0/);
     await check(t, ['run', script, '--repeat', '2'], 0, / 0 failed/);
@@ -388,7 +391,7 @@ t.test('kvctl on one replica', async (t) => {
     await check(t, ['run', '-'], 4, /KVD_NOT_AN_INTEGER/, 'PUT s x\nADD s 1\n');
   });
 
-  await t.test('the shell has every command', async (t) => {
+  await t.test('the shell accepts script statements and kvctl commands', async (t) => {
     const input = [
       'PUT sh 1',
       'CAS sh 1 2',
@@ -419,7 +422,7 @@ t.test('kvctl on one replica', async (t) => {
     await check(t, ['--hex', 'get', 'efbfbd'], 1, '');
   });
 
-  await t.test('compact removes history, and sets how much of it is kept', async (t) => {
+  await t.test('compact removes history, and sets the history retention', async (t) => {
     await check(
       t,
       ['compact', '--keep-revisions', '1000', '--keep-hours', '2'],
@@ -438,43 +441,49 @@ t.test('kvctl on one replica', async (t) => {
     t.match(json((await kvctl(['status', '-o', 'json'])).stdout), [{ compactRevision: 2, watches: 0 }]);
   });
 
-  await t.test('get prints several keys in their order, and put --ttl makes keys that end', async (t) => {
-    const granted = json((await kvctl(['put', 'short', 'lived\n', '--ttl', '0.1', '-o', 'json'])).stdout);
-    t.match(granted, [{ revision: Number, lease: /^\d+$/ }]);
-    const client = await cluster.connect();
-    for await (const { type } of client.watch({ key: 'short', fromRevision: Number(granted[0]?.revision) }))
-      if (type === 'delete') break;
-    await client.close();
-    await check(t, ['put', 'two', '2'], 0, /^revision/);
-    await check(t, ['put', 'long', 'lived\n', '--ttl', '3600'], 0, /^revision/);
-    await check(t, ['put', 'long', 'x', '--ttl', '3600', '--if-absent'], 1, '');
-    const leases = json((await kvctl(['lease', 'list', '-o', 'json'])).stdout);
-    t.equal(leases.filter(({ ttlMs }) => ttlMs === 3_600_000).length, 1, 'no lease is left behind');
-    await check(t, ['get', 'long', 'two', 'long'], 0, 'lived\n2\nlived\n');
-    await check(t, ['get', 'two', 'long', '--raw'], 0, '2lived\n');
-    const { stdout, stderr } = await check(t, ['get', 'two', 'short', 'long', '-o', 'json'], 1, /./);
-    t.match(json(stdout), [{ key: 'two', value: '2' }, { key: 'long' }]);
-    t.match(json(stderr), [{ code: 'KVD_NOT_FOUND', message: 'no such key: short' }]);
-    t.match(await kvctl(['shell'], 'get two long\n'), { stdout: '2\nlived\n' });
-    await kvctl(['del', 'long']);
-    await kvctl([
-      'lease',
-      'revoke',
-      String(json((await kvctl(['lease', 'list', '-o', 'json'])).stdout)[0]?.lease),
-    ]);
-  });
+  await t.test(
+    'get prints several keys in the requested order, and put --ttl creates keys that expire',
+    async (t) => {
+      const granted = json((await kvctl(['put', 'short', 'lived\n', '--ttl', '0.1', '-o', 'json'])).stdout);
+      t.match(granted, [{ revision: Number, lease: /^\d+$/ }]);
+      const client = await cluster.connect();
+      for await (const { type } of client.watch({ key: 'short', fromRevision: Number(granted[0]?.revision) }))
+        if (type === 'delete') break;
+      await client.close();
+      await check(t, ['put', 'two', '2'], 0, /^revision/);
+      await check(t, ['put', 'long', 'lived\n', '--ttl', '3600'], 0, /^revision/);
+      await check(t, ['put', 'long', 'x', '--ttl', '3600', '--if-absent'], 1, '');
+      const leases = json((await kvctl(['lease', 'list', '-o', 'json'])).stdout);
+      t.equal(leases.filter(({ ttlMs }) => ttlMs === 3_600_000).length, 1, 'no lease is left behind');
+      await check(t, ['get', 'long', 'two', 'long'], 0, 'lived\n2\nlived\n');
+      await check(t, ['get', 'two', 'long', '--raw'], 0, '2lived\n');
+      const { stdout, stderr } = await check(t, ['get', 'two', 'short', 'long', '-o', 'json'], 1, /./);
+      t.match(json(stdout), [{ key: 'two', value: '2' }, { key: 'long' }]);
+      t.match(json(stderr), [{ code: 'KVD_NOT_FOUND', message: 'no such key: short' }]);
+      t.match(await kvctl(['shell'], 'get two long\n'), { stdout: '2\nlived\n' });
+      await kvctl(['del', 'long']);
+      await kvctl([
+        'lease',
+        'revoke',
+        String(json((await kvctl(['lease', 'list', '-o', 'json'])).stdout)[0]?.lease),
+      ]);
+    },
+  );
 
-  await t.test('texts that are too long are refused, and contradicting options are bad usage', async (t) => {
-    await check(t, ['put', 'a', '1', '--if-absent', '--if-revision', '1'], 2, '');
-    await check(t, ['lock', 'm', 'true'], 2, '');
-    const long = await check(t, ['--reason', 'r'.repeat(1025), 'put', 'a', '1'], 4, '');
-    t.match(long.stderr, /KVD_BAD_REQUEST: reason: .* 1024 bytes/);
-    await check(t, ['--principal', 'p'.repeat(257), 'put', 'a', '1'], 4, '');
-  });
+  await t.test(
+    'an overlong reason or principal is rejected, and conflicting options are a usage error',
+    async (t) => {
+      await check(t, ['put', 'a', '1', '--if-absent', '--if-revision', '1'], 2, '');
+      await check(t, ['lock', 'm', 'true'], 2, '');
+      const long = await check(t, ['--reason', 'r'.repeat(1025), 'put', 'a', '1'], 4, '');
+      t.match(long.stderr, /KVD_BAD_REQUEST: reason: .* 1024 bytes/);
+      await check(t, ['--principal', 'p'.repeat(257), 'put', 'a', '1'], 4, '');
+    },
+  );
 });
 
 t.test(
-  'the error for an unknown outcome names the operation, and kvctl outcome tells how it ended',
+  'the error for an unknown outcome names the operation, and kvctl outcome reports how it ended',
   async (t) => {
     const { cluster, kvctl, start } = await setUp(t, 3);
     const leader = await cluster.leader();
@@ -482,7 +491,7 @@ t.test(
     const shell = start(t, ['shell', '--timeout', '3000', '-e', cluster.address(leader)]);
     shell.child.stdin?.write('PUT a 1\n');
     await shell.says(/revision 1/);
-    // The leader alone accepts the write. It can neither finish it nor say that it will never be done.
+    // Only the leader accepts the write, so it can neither commit it nor guarantee that it will never be applied.
     for (const id of others) cluster.pause(id);
     shell.child.stdin?.end('PUT a 2\n');
     t.equal(await shell.ended(), 5, shell.stderr);

@@ -70,7 +70,7 @@ t.test('kvctl on one replica', async (t) => {
   });
 
   await t.test(
-    'put and get take values from stdin, bytes in hex and base64, and words that look like flags',
+    'put and get accept values from stdin, bytes in hex and base64, and arguments that look like flags',
     async (t) => {
       const bytes = Buffer.from([0, 255, 10, 13, 254]);
       await check(t, ['put', 'blob', '-'], 0, /revision/, bytes);
@@ -131,39 +131,42 @@ t.test('kvctl on one replica', async (t) => {
     await check(t, ['scan', 'enc/', '--count'], 0, /^1\n$/);
   });
 
-  await t.test('bad usage ends with exit code 2, a refused request with 4, and both say why', async (t) => {
-    for (const args of [
-      [],
-      ['frob'],
-      ['put', 'a'],
-      ['get', 'a', '--frob'],
-      ['del', 'a', 'b'],
-      ['--hex', 'get', 'xyz'],
-      ['get', 'a', '--endpoints', 'nowhere'],
-      ['--hex', '--base64', 'get', 'aa'],
-      ['scan', '--limit', 'x'],
-      ['scan', '--limit', '-1'],
-      ['scan', '--count', '--keys-only'],
-      ['del'],
-      ['del', 'a', '--prefix', 'a'],
-      ['get', 'a', '--timeout', '0'],
-      ['get', 'a', '-o', 'xml'],
-      ['cluster'],
-      ['cluster', 'frob'],
-      ['chaos', 'set', '--replica', '1'],
-      ['chaos', 'set', '--replica', '1', '--fail-rate', '2'],
-      ['chaos', 'set', '--replica', '1', '--roles', 'king'],
-      ['run', '/does/not/exist'],
-      ['txn'],
-    ]) {
-      await check(t, args, 2, /^$/);
-    }
-    await check(t, ['put', '', 'x'], 4, /^$/);
-    await check(t, ['put', 'k'.repeat(4097), 'x'], 4, /^$/);
-    await check(t, ['put', 'k', '-'], 4, /^$/, Buffer.alloc(1024 * 1024 + 1));
-    const json = await check(t, ['put', '', 'x', '-o', 'json'], 4, /^$/);
-    t.match(JSON.parse(json.stderr), { code: 'KVD_BAD_REQUEST', outcome: 'not-done' });
-  });
+  await t.test(
+    'a usage error exits with code 2, a rejected request with 4, and both print the reason',
+    async (t) => {
+      for (const args of [
+        [],
+        ['frob'],
+        ['put', 'a'],
+        ['get', 'a', '--frob'],
+        ['del', 'a', 'b'],
+        ['--hex', 'get', 'xyz'],
+        ['get', 'a', '--endpoints', 'nowhere'],
+        ['--hex', '--base64', 'get', 'aa'],
+        ['scan', '--limit', 'x'],
+        ['scan', '--limit', '-1'],
+        ['scan', '--count', '--keys-only'],
+        ['del'],
+        ['del', 'a', '--prefix', 'a'],
+        ['get', 'a', '--timeout', '0'],
+        ['get', 'a', '-o', 'xml'],
+        ['cluster'],
+        ['cluster', 'frob'],
+        ['chaos', 'set', '--replica', '1'],
+        ['chaos', 'set', '--replica', '1', '--fail-rate', '2'],
+        ['chaos', 'set', '--replica', '1', '--roles', 'king'],
+        ['run', '/does/not/exist'],
+        ['txn'],
+      ]) {
+        await check(t, args, 2, /^$/);
+      }
+      await check(t, ['put', '', 'x'], 4, /^$/);
+      await check(t, ['put', 'k'.repeat(4097), 'x'], 4, /^$/);
+      await check(t, ['put', 'k', '-'], 4, /^$/, Buffer.alloc(1024 * 1024 + 1));
+      const json = await check(t, ['put', '', 'x', '-o', 'json'], 4, /^$/);
+      t.match(JSON.parse(json.stderr), { code: 'KVD_BAD_REQUEST', outcome: 'not-done' });
+    },
+  );
 
   await t.test('--help lists every command, and no other', async (t) => {
     const { stdout } = await check(t, ['--help'], 0, /kvctl put/);
@@ -211,7 +214,7 @@ t.test('kvctl on one replica', async (t) => {
     await check(t, ['completion'], 0, /compdef|complete/);
   });
 
-  await t.test('the sample is loaded, scanned and dumped', async (t) => {
+  await t.test('the sample data is loaded, scanned and dumped', async (t) => {
     const records = readFileSync(sample, 'utf8').trim().split('\n');
     t.ok(records.length >= 300);
     await check(t, ['load', sample, '-o', 'json'], 0, new RegExp(`"loaded":${records.length},`));
@@ -237,7 +240,7 @@ t.test('kvctl on one replica', async (t) => {
     t.match(some.stdout, /^trial\/KVD-101\/site\/02\t\{"name"/);
   });
 
-  await t.test('load stops at a bad line and names it', async (t) => {
+  await t.test('load stops at an invalid line and reports its number', async (t) => {
     const bads = ['{"key":"q"}', '[]', 'x', '{"key":1,"value":"x"}', '{"keyBase64":"!","value":"x"}'];
     bads.push('{"key":"q","keyBase64":"cQ==","value":"x"}', '{"key":"\\ud800","value":"x"}');
     for (const bad of bads) {
@@ -251,7 +254,7 @@ t.test('kvctl on one replica', async (t) => {
     t.equal((await kvctl(['get', 'q'])).stdout, '2\n', 'the later line wins');
   });
 
-  await t.test('run executes scripts, and names the line that failed', async (t) => {
+  await t.test('run executes scripts, and reports the line that failed', async (t) => {
     const tour = await check(t, ['run', script('tour.kvd'), '-o', 'json'], 0, /summary/);
     const steps = jsonLines(tour);
     for (const op of ['PUT', 'GET', 'DELETE']) t.ok(steps.filter((step) => step.op === op).length >= 5, op);
@@ -332,7 +335,7 @@ t.test('kvctl on one replica', async (t) => {
     await check(t, ['chaos', 'set', '--replica', '9', '--off'], 3, /^$/);
   });
 
-  await t.test('kvctl ends quietly when the reader of its output goes away', async (t) => {
+  await t.test('kvctl exits silently when its output pipe is closed', async (t) => {
     const child = spawn(process.execPath, [kvctlBin, '-e', cluster.address(1), 'scan'], {
       stdio: ['ignore', 'pipe', 'pipe'],
     });
@@ -348,7 +351,7 @@ t.test('kvctl on one replica', async (t) => {
 
   const full = '/dev/full';
   await t.test(
-    'a put whose result cannot be printed ends with exit code 5, a get with 4',
+    'a put whose result cannot be printed exits with code 5, a get with 4',
     { skip: !existsSync(full) },
     async (t) => {
       const stdout = openSync(full, 'w');
@@ -394,7 +397,7 @@ t.test('kvctl on one replica', async (t) => {
   );
 });
 
-t.test('status lists every replica, also those that do not answer', async (t) => {
+t.test('status lists every replica, including unreachable ones', async (t) => {
   const { cluster, kvctl } = await setUp(t, 3);
   const all = jsonLines(await kvctl(['-e', cluster.address(2), 'status', '-o', 'json']));
   t.same(
@@ -436,7 +439,7 @@ t.test('status lists every replica, also those that do not answer', async (t) =>
   t.match(put.stderr, /no endpoint answered/);
 });
 
-t.test('two kvctl run the shared script at the same time', async (t) => {
+t.test('two kvctl processes run the shared script concurrently', async (t) => {
   const { kvctl } = await setUp(t, 3);
   const results = await Promise.all([1, 2].map(() => kvctl(['run', script('shared.kvd'), '--repeat', '5'])));
   for (const result of results) t.equal(result.code, 0, result.stderr);

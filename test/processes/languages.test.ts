@@ -1,4 +1,4 @@
-/** The programs of docs/LANGUAGES.md run as they stand, where their language is installed. */
+/** Runs the example programs of docs/LANGUAGES.md as printed, for each language that is installed. */
 import { execFile, spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';

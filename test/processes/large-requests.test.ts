@@ -3,11 +3,11 @@ import type { KvdError } from '@kvd/client';
 import { test } from 'tap';
 import { kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 
-/** Together more than 64 MiB. */
+/** The values total more than 64 MiB. */
 const KEYS = 66;
 const VALUE = Buffer.alloc(1024 * 1024, 'v');
 
-test('a prefix that is too large for one revision is refused by the client, and deleted in parts by kvctl', async (t) => {
+test('deleting a prefix that is too large for one revision fails in the client, and kvctl deletes it in batches', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();

@@ -1,7 +1,6 @@
 /**
- * Large values, which have a database of their own on disk, on real processes and LevelDB directories.
- * Current and past values survive kill -9 of each replica, a snapshot for a replica that was down, compaction
- * and a backup.
+ * Large values, which are stored in a separate database on disk, on real processes and LevelDB directories. Current and
+ * past values survive kill -9 of each replica, a snapshot transfer to a replica that was down, compaction and a backup.
  */
 import { execFile } from 'node:child_process';
 import path from 'node:path';
@@ -57,7 +56,7 @@ async function staleRead(cluster: TestCluster, id: number, key: string): Promise
   return answer.text();
 }
 
-/** How often a replica has read its whole state and found it undamaged. */
+/** The number of scrubs (full reads of its state) that a replica has completed without finding corruption. */
 function scrubs(cluster: TestCluster, id: number): number {
   return cluster.log(id).split('state-scrubbed').length - 1;
 }
@@ -75,8 +74,8 @@ test('current and past large values survive the kill of each replica, a snapshot
     await cluster.restart(id);
   }
   const missedFrom = (await cluster.status(1))?.chosenThrough ?? 0;
-  // If replica 3 were killed while it takes a snapshot, the sender would keep its log for it until it gives
-  // up.
+  // If replica 3 were killed while it receives a snapshot, the sender would retain its log for replica 3 until it gives
+  // up the transfer.
   await cluster.waitFor('replica 3 to catch up', async () =>
     ((await cluster.status(3))?.appliedThrough ?? 0) > missedFrom ? true : undefined,
   );
@@ -102,8 +101,7 @@ test('current and past large values survive the kill of each replica, a snapshot
     for (const event of all) if (event.type === 'put' && event.text() !== '') events += 1;
   t.ok(events >= writer.acknowledged.size, `${events} events`);
 
-  // After compaction each replica removes what is no longer needed. The rest must be undamaged after a
-  // restart.
+  // After compaction each replica removes the data that is no longer needed. The rest must be intact after a restart.
   await kv.compact(await kv.revision());
   for (const id of cluster.ids) await cluster.kill(id);
   const before = new Map(cluster.ids.map((id) => [id, scrubs(cluster, id)]));

@@ -1,4 +1,7 @@
-/** The lessons of the console in a real browser: they play by themselves, ask, and can be tried on the cluster. */
+/**
+ * The console's lessons in a real browser: they play automatically, ask questions, and can be reproduced on the live
+ * cluster.
+ */
 import fs from 'node:fs';
 import t from 'tap';
 import { NO_BROWSER } from '../support/browser.js';
@@ -22,12 +25,12 @@ interface Lesson {
 
 const FILE = new URL('../../packages/console/src/scenarios/lessons.json', import.meta.url);
 const lessons = JSON.parse(fs.readFileSync(FILE, 'utf8')) as readonly Lesson[];
-/** More than it takes to read any moment. */
+/** Longer than the reading time of any step of a lesson. */
 const LONG_MS = 120_000;
-/** Less than that. */
+/** Shorter than the reading time of a step. */
 const STEP_MS = 5_000;
 
-t.test('a student learns Paxos', { skip: NO_BROWSER }, async (t) => {
+t.test("the console's Paxos lessons", { skip: NO_BROWSER }, async (t) => {
   const dir = localClusterDirectory(t);
   const [port = 0] = await freePorts(3);
   const words = ['cluster', '--dir', dir, 'up', '--replicas', '3', '--port', String(port)];
@@ -43,7 +46,7 @@ t.test('a student learns Paxos', { skip: NO_BROWSER }, async (t) => {
       const told = page.locator('[aria-live="polite"][aria-atomic]');
       for (const [i, { sentence, question }] of moments.entries()) {
         const now = told.getByText(sentence, { exact: true });
-        // The time of the page passes only here.
+        // The page's fake clock advances only here.
         await until(async () => {
           if ((await now.count()) > 0) return true;
           await page.clock.runFor(STEP_MS);
@@ -52,7 +55,7 @@ t.test('a student learns Paxos', { skip: NO_BROWSER }, async (t) => {
         if (question === null) continue;
         await page.clock.runFor(LONG_MS);
         t.equal(await now.count(), 1, 'it waits for an answer');
-        // Every other answer is wrong.
+        // The test alternates between right and wrong answers.
         const choice = i % 2 === 0 ? question.right : (question.right + 1) % question.answers.length;
         await page.getByRole('button', { name: question.answers[choice] ?? '' }).click();
         const solution = `${choice === question.right ? 'Right:' : `No. ${question.fails[choice]} The answer is:`} ${question.answers[question.right]}`;
@@ -64,30 +67,33 @@ t.test('a student learns Paxos', { skip: NO_BROWSER }, async (t) => {
     await page.close();
   });
 
-  await t.test('the keyboard steps, and jumps lead to elections and faults', async (t) => {
-    const [lesson] = lessons;
-    if (lesson === undefined) throw new Error('no lesson');
-    const page = await openConsole(browser, port, `#/learn?scenario=${lesson.name}`);
-    const isAt = (moment: number) => page.getByText(`${moment} of ${lesson.moments.length}`).waitFor();
-    await isAt(1);
-    await page.keyboard.press('ArrowRight');
-    await page.keyboard.press('ArrowRight');
-    await isAt(3);
-    await page.keyboard.press('ArrowLeft');
-    await isAt(2);
-    await page.getByRole('button', { name: 'Next election' }).click();
-    await page.getByText(/stands for election with ballot/).waitFor();
-    await page.getByRole('button', { name: 'back' }).click();
-    await page.getByRole('button', { name: 'back' }).click();
-    await page.getByRole('button', { name: 'back' }).click();
-    await isAt(1);
-    await page.getByRole('button', { name: 'Next fault' }).click();
-    await page.getByText(/^Replica 1 is cut off from the others/).waitFor();
-    t.equal(await page.getByRole('button', { name: 'Play' }).count(), 1, 'it stays there');
-    await page.close();
-  });
+  await t.test(
+    'the arrow keys step through a lesson, and buttons jump to the next election or fault',
+    async (t) => {
+      const [lesson] = lessons;
+      if (lesson === undefined) throw new Error('no lesson');
+      const page = await openConsole(browser, port, `#/learn?scenario=${lesson.name}`);
+      const isAt = (moment: number) => page.getByText(`${moment} of ${lesson.moments.length}`).waitFor();
+      await isAt(1);
+      await page.keyboard.press('ArrowRight');
+      await page.keyboard.press('ArrowRight');
+      await isAt(3);
+      await page.keyboard.press('ArrowLeft');
+      await isAt(2);
+      await page.getByRole('button', { name: 'Next election' }).click();
+      await page.getByText(/stands for election with ballot/).waitFor();
+      await page.getByRole('button', { name: 'back' }).click();
+      await page.getByRole('button', { name: 'back' }).click();
+      await page.getByRole('button', { name: 'back' }).click();
+      await isAt(1);
+      await page.getByRole('button', { name: 'Next fault' }).click();
+      await page.getByText(/^Replica 1 is cut off from the others/).waitFor();
+      t.equal(await page.getByRole('button', { name: 'Play' }).count(), 1, 'it stays there');
+      await page.close();
+    },
+  );
 
-  await t.test('the same happens to the live cluster, with one click', async (t) => {
+  await t.test("one click injects the lesson's fault into the live cluster", async (t) => {
     const page = await openConsole(browser, port, '#/learn?scenario=minority');
     const button = page.getByRole('button', { name: /the leader, off from the others/ });
     const leader = /replica (\d)/.exec((await button.textContent()) ?? '')?.[1];

@@ -1,6 +1,6 @@
 /**
- * @kvd/level on three real replicas: the public test suite of abstract-level, and what else matters for a
- * database on a cluster: other clients, limits, replicas that are killed, history that is compacted.
+ * @kvd/level on three real replicas: the public test suite of abstract-level, plus the cases specific to a database on
+ *   a cluster: other clients, limits, killed replicas and compacted history.
  */
 import { createRequire } from 'node:module';
 import path from 'node:path';
@@ -127,7 +127,7 @@ t.test('databases share a cluster, and a client sees their keys under the prefix
   t.same(await b.iterator().all(), [['k', 'b']]);
 });
 
-t.test('a batch is applied completely or not at all, and no snapshot sees a part of it', async (t) => {
+t.test('a batch is applied atomically, and no snapshot sees a partial batch', async (t) => {
   const [writer, reader] = [database(t, { prefix: 'batch/' }), database(t, { prefix: 'batch/' })];
   let stop = false;
   const write = async (): Promise<void> => {
@@ -178,7 +178,7 @@ t.test('keys and values up to their limits are stored, and larger ones are refus
   t.same(await db.keys().all(), ['']);
 });
 
-t.test('getMany() and hasMany() take more keys than fit into one request of a client', async (t) => {
+t.test('getMany() and hasMany() accept more keys than fit into one client request', async (t) => {
   const db = database(t, { prefix: 'many/' });
   await db.put('there', '1');
   const keys = Array.from({ length: 90_000 }, (_, i) => (i === 80_000 ? 'there' : `absent ${i}`));
@@ -191,13 +191,13 @@ t.test('getMany() and hasMany() take more keys than fit into one request of a cl
   t.equal((await db.hasMany(keys.slice(79_000))).indexOf(true), 1_000);
 });
 
-t.test('a prefix that is neither text nor bytes is refused and not ignored', async (t) => {
+t.test('a prefix that is neither a string nor bytes is rejected, not ignored', async (t) => {
   // Without a prefix the database would be the whole cluster.
   for (const prefix of [5, {}, true, new ArrayBuffer(2)])
     t.throws(() => new KvdLevel({ endpoints: cluster.endpoints, prefix: prefix as string }), TypeError);
 });
 
-t.test('clear() deletes more keys than one command may', async (t) => {
+t.test('clear() deletes more keys than the limit of one command', async (t) => {
   const db = database(t, { prefix: 'large/' });
   const count = RANGE_KEYS_MAX + 1;
   const all = puts(count, '');
@@ -212,7 +212,7 @@ t.test('clear() deletes more keys than one command may', async (t) => {
   t.same(await db.keys({ limit: 1 }).all(), []);
 });
 
-t.test('snapshots and half-read iterators go on after the leader is killed', async (t) => {
+t.test('snapshots and partly read iterators keep working after the leader is killed', async (t) => {
   const db = database(t);
   await db.batch(puts(500, 'before'));
   const snapshot = db.snapshot();
@@ -282,13 +282,13 @@ t.test('in a snapshot a streamed index matches its data while leaders are killed
   await cluster.waitSameState();
 });
 
-t.test('the example of @kvd/level prints what it should', async (t) => {
+t.test('the example of @kvd/level prints the expected output', async (t) => {
   const program = path.join(root, 'packages', 'level', 'examples', 'index.mjs');
   const { stdout, stderr, code } = await runProgram(program, [cluster.endpoints.join(',')]);
   t.match({ stdout, stderr, code }, { stdout: 'alice 620\ncarol 310\n', stderr: '', code: 0 });
 });
 
-t.test('reads from a snapshot whose history was compacted fail with an error that says so', async (t) => {
+t.test('reads from a snapshot whose history was compacted fail with LEVEL_SNAPSHOT_COMPACTED', async (t) => {
   const db = database(t);
   await db.put('k', 'old');
   const snapshot = db.snapshot();
@@ -321,7 +321,7 @@ t.test('a snapshot of another database, errorIfExists and createIfMissing: false
 });
 
 t.test(
-  'close() waits for writes under way, and errors without a quorum say that nothing was done',
+  'close() waits for writes in flight, and errors without a quorum report that nothing was done',
   async (t) => {
     const db = database(t, { timeoutMs: 1_500 });
     await db.open();

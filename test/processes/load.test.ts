@@ -1,6 +1,6 @@
 /**
- * `kvctl load` and `kvctl dump` on a real replica: what is stored from each kind of file, and the messages
- * about the rest.
+ * `kvctl load` and `kvctl dump` on a real replica: what is stored from each kind of file, and the messages about
+ * entries that are skipped or rejected.
  */
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -43,7 +43,7 @@ t.test('loading a dump that was taken while a lock was held leaves the lock free
   t.equal(await run(t, 0, ['elect', 'boss', 'db2', '--timeout', '5000', '--', 'echo', 'led']), 'led\n');
 });
 
-t.test('load leaves out keys that had a lease, unless it is given another lease for them', async (t) => {
+t.test('load skips keys that had a lease, unless --lease gives them a new one', async (t) => {
   const grant = async () =>
     String(jsonLines(await kvctl(['lease', 'grant', '60', '-o', 'json']))[0]?.['lease']);
   const lease = await grant();
@@ -69,7 +69,7 @@ t.test('load leaves out keys that had a lease, unless it is given another lease 
   t.notOk('lease' in (found[1] ?? {}), 'a key that had no lease gets none');
 });
 
-t.test('a load that stops says what is stored, why it stopped, and how to go on', async (t) => {
+t.test('a failed load reports what was stored, why it stopped, and how to resume', async (t) => {
   const line = (key: string, value: unknown) => `${JSON.stringify({ key, value })}\n`;
   const bad = file('bad.jsonl', line('v/a', '1') + line('v/b', '2') + line('v/c', 3) + line('v/d', '4'));
   const said = await run(t, 4, ['load', bad]);
@@ -93,7 +93,7 @@ t.test('a load that stops says what is stored, why it stopped, and how to go on'
   );
 });
 
-t.test('files are read alike in UTF-8 and UTF-16, with any line ends', async (t) => {
+t.test('input files are read the same in UTF-8 and UTF-16, with any line endings', async (t) => {
   const saved = (text: string) => [
     Buffer.from(`\uFEFF${text}`),
     Buffer.from(`\uFEFF${text.replaceAll('\n', '\r\n')}`, 'utf16le'),
@@ -117,7 +117,7 @@ t.test('get --raw prints exactly the bytes of the value', async (t) => {
   await run(t, 2, ['get', 'raw', '--raw', '-o', 'json']);
 });
 
-t.test('settings go below a folder, also when a load goes on', async (t) => {
+t.test('--under loads settings below a prefix, and the resume command includes it', async (t) => {
   const said = await run(t, 0, ['load', file('app.yml', 'db:\n  port: 05432\n'), '--under', 'team']);
   t.match(said, /read as yaml\n.*line 2: paths are folders: db > port became the key db\/port/);
   await run(t, 0, ['load', file('app.toml', '[db]\nv = 1.10\n'), '--under', 'team/']);
@@ -138,7 +138,7 @@ t.test('a file with an entry that the cluster would refuse stores nothing', asyn
   t.equal((await kvctl(['scan', 'none/'])).stdout, '');
 });
 
-t.test('what a terminal would obey is shown; through a pipe, get passes it on', async (t) => {
+t.test('terminal control characters are escaped, except by get when it writes to a pipe', async (t) => {
   const value = 'a\u001b[2J\u202eb\nc\rd';
   await run(t, 0, ['put', 'hidden', value]);
   t.equal(await run(t, 0, ['get', 'hidden']), `${value}\n`);

@@ -1,4 +1,4 @@
-/** What the console breaks on a cluster of this machine: POST /v1/local of a replica that kvctl runs. */
+/** Fault injection from the console into a local cluster: POST /v1/local on a replica that kvctl started. */
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -28,7 +28,7 @@ async function until(t: Test, what: string, isSo: () => Promise<boolean>): Promi
   t.pass(what);
 }
 
-t.test('a page breaks and mends the cluster that kvctl runs', async (t) => {
+t.test('POST /v1/local injects and heals faults in a cluster that kvctl started', async (t) => {
   const dir = localClusterDirectory(t);
   const ports = await freePorts(3);
   const [port = 0] = ports;
@@ -76,7 +76,7 @@ t.test('a page breaks and mends the cluster that kvctl runs', async (t) => {
   await act({ do: 'restore-role', replica: 2, role: 'acceptor' });
   await until(t, 'the role is back', async () => ((await statusOf(2)).down as unknown[]).length === 0);
 
-  // Both followers of any leader are among those that are slow, or it is slow itself.
+  // Slow down every disk, so that it does not matter which replica is the leader.
   for (const id of [1, 2, 3]) await act({ do: 'slow-disk', replica: id, ms: 400 });
   const beganMs = performance.now();
   t.equal((await ask(port, 'PUT', '/v1/kv/a', {})).status, 200);
@@ -126,14 +126,14 @@ t.test('a page breaks and mends the cluster that kvctl runs', async (t) => {
   const before = await pid();
   await act({ do: 'restart', replica: 1 });
   await until(t, 'it starts anew although it cannot wait for that', async () => {
-    // The old process answers for a moment longer.
+    // The old process keeps responding for a moment.
     if ([before, ''].includes(await pid())) return false;
     const answer = await ask(port, 'GET', '/readyz').catch(() => null);
     return answer?.status === 200;
   });
 });
 
-t.test('a drill that a page starts tells how it goes, and its verdict', async (t) => {
+t.test('a drill started through POST /v1/local streams its progress and its verdict', async (t) => {
   const dir = localClusterDirectory(t);
   const [port = 0] = await freePorts(1);
   const kvctl = (...words: string[]) => runProgram(kvctlBin, ['cluster', '--dir', dir, ...words]);
@@ -153,7 +153,7 @@ t.test('a drill that a page starts tells how it goes, and its verdict', async (t
     .split('\n')
     .map((line) => JSON.parse(line) as Json);
   t.match(lines[0], { progress: /crash-leader/ });
-  // On a busy machine a break may take too long, which is no matter here.
+  // On a busy machine an outage may last too long and fail the drill, which does not matter here.
   const { verdict, report } = lines.at(-1) as { verdict: string; report: Json };
   t.match(report, { drill: 'crash-leader', verdict, lost: 0, linearizable: true });
   t.match(verdict, /^(passed|failed)$/);
@@ -161,7 +161,7 @@ t.test('a drill that a page starts tells how it goes, and its verdict', async (t
   t.match(none.text, /"verdict":"failed","report":\{"reason":"there is no drill 'none'/);
 });
 
-t.test('a replica that was started by hand knows nothing of it', async (t) => {
+t.test('a replica that was started manually responds to /v1/local with 404', async (t) => {
   const cluster = await startCluster({ replicas: 1, env: { KVD_LOCAL_CLUSTER: '' } });
   t.teardown(() => cluster.close());
   const port = Number(cluster.address(1).split(':')[1]);

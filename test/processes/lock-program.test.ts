@@ -1,6 +1,6 @@
 /**
- * The program that `kvctl lock` runs: it has the terminal, and all of its processes end before another client
- * gets the lock.
+ * The program that `kvctl lock` runs: it controls the terminal, and all of its processes exit before another client
+ * acquires the lock.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -23,9 +23,7 @@ function script(name: string, text: string): string {
   return file;
 }
 
-/**
- * Starts a child, and a daemon with a session of its own, and waits. All three write down their process ids.
- */
+/** Starts a child process and a daemon in its own session, then waits. All three record their process ids. */
 const family = script(
   'family',
   `note='echo $$ >> ${pidsFile}; exec sleep 600'
@@ -35,19 +33,19 @@ const family = script(
    echo ready; wait; wait`,
 );
 /**
- * Prints which of these processes still run. One that has ended has no exe, even if its parent has not waited
- * for it.
+ * Prints which of these processes are still running. A process that has exited has no /proc/PID/exe, even if its parent
+ * has not reaped it yet.
  */
 const listRunning = script(
   'list-running',
   `for p in $(cat ${pidsFile}); do [ -e /proc/$p/exe ] && echo "$p runs"; done; echo mine`,
 );
 
-/** Runs `file` under the lock `name`. Resolves when the program says that it is ready. */
+/** Runs `file` under the lock `name`. Resolves when the program prints "ready". */
 async function hold(t: Test, name: string, file: string, ...options: string[]): Promise<ChildProcess> {
   rmSync(pidsFile, { force: true });
   const args = [kvctlBin, 'lock', name, ...options, '--', 'sh', file];
-  // Without a shell in between, which would make it ignore some signals.
+  // Spawned without an intermediate shell, which would make it ignore some signals.
   const child = spawn(process.execPath, args, { env: { ...process.env, ...env } });
   t.teardown(() => child.kill('SIGKILL'));
   let said = '';
@@ -59,7 +57,7 @@ async function hold(t: Test, name: string, file: string, ...options: string[]): 
 const isLinux = process.platform === 'linux';
 
 t.test(
-  'however kvctl or its lock ends, all processes of the program end before the next client gets the lock',
+  'when kvctl is killed or loses its lock, all processes of the program exit before the next client acquires the lock',
   { skip: !isLinux },
   async (t) => {
     const revoke = async (name: string): Promise<void> => {
@@ -93,7 +91,7 @@ t.test('a program that ignores SIGTERM keeps the lock until it is killed', { ski
 });
 
 t.test(
-  'background processes of a program end with it, but a daemon goes on',
+  'background processes of a program are terminated when it exits, but a daemon keeps running',
   { skip: !isLinux },
   async (t) => {
     const leaves = script('leaves', readFileSync(family, 'utf8').replace('wait; wait', 'exit 7'));
@@ -129,7 +127,7 @@ read a < /dev/tty; read b; echo "read $a$b"; exit 3`,
 );
 
 t.test(
-  'Ctrl-Z stops kvctl and its program, and if the lock is lost meanwhile they end when they continue',
+  'Ctrl-Z suspends kvctl and its program, and if the lock is lost meanwhile they exit when resumed',
   { skip: !HAS_TERMINAL },
   async (t) => {
     const waits = script('waits', 'echo ready; sleep 600; true');

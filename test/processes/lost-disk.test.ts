@@ -1,6 +1,6 @@
 /**
- * Replicas that lag, lose their disk or find it damaged, on real processes and LevelDB directories. They
- * recover from their peers, and never vote when they may have forgotten a promise.
+ * Replicas that lag, lose their disk or find it corrupted, on real processes and LevelDB directories. They recover from
+ * their peers, and never vote when they may have forgotten a promise.
  */
 import {
   cpSync,
@@ -39,7 +39,7 @@ async function readAll(cluster: TestCluster, prefix: string, count = KEYS): Prom
   return right;
 }
 
-/** The write-ahead file, which has the latest writes of a LevelDB. */
+/** The write-ahead log (WAL) file of a LevelDB, which holds its latest writes. */
 function levelLogOf(directory: string): string {
   const files = readdirSync(directory).filter((name) => name.endsWith('.log'));
   const largest = files
@@ -64,8 +64,7 @@ const DAMAGES: readonly { readonly name: string; readonly inflict: (directory: s
     inflict: (directory) => flipByteInTheMiddle(levelLogOf(path.join(directory, 'log'))),
   },
   {
-    // A write takes at least 115 bytes, so this removes several. The last alone may not have been
-    // acknowledged.
+    // A write takes at least 115 bytes, so this removes several. The last write alone might not have been acknowledged.
     name: 'the last 400 bytes of its log are cut off',
     inflict: (directory) => {
       const file = levelLogOf(path.join(directory, 'log'));
@@ -113,7 +112,7 @@ for (const { name, inflict } of DAMAGES) {
   });
 }
 
-/** What replica 3 has mended is told until somebody deletes the note of it. */
+/** Asserts that replica 3 reports its repair in status and metrics until the `repairs` file is deleted. */
 async function isToldUntilSeen(t: Test, cluster: TestCluster): Promise<void> {
   const { port } = new URL(`http://${cluster.address(3)}`);
   const told = async () => ({
@@ -129,7 +128,7 @@ async function isToldUntilSeen(t: Test, cluster: TestCluster): Promise<void> {
   t.match((await told()).metrics, /^kvd_damage_repaired\{part="log",replica="3"\} 0$/m);
 }
 
-test('a replica that lost its state but not its log goes on voting', async (t) => {
+test('a replica that lost its state but not its log keeps voting', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   await putAll(cluster, 'k');
@@ -146,19 +145,19 @@ test('a replica that lost its state but not its log goes on voting', async (t) =
   await cluster.waitSameState([2, 3]);
 });
 
-test('a replica ends when sectors of its disk go bad, and rebuilds its state at the next start', {
+test('a replica crashes on bad disk sectors, and rebuilds its state at the next start', {
   skip: noBadSectors,
 }, async (t) => {
   const bad = new BadSectors(t);
   const cluster = await startCluster({ replicas: 3, env: bad.env });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
-  // More than LevelDB keeps in memory after reading it.
+  // More data than LevelDB's read cache holds.
   const keys = Array.from({ length: 14 }, (_, i) => `large${i}`);
   for (const key of keys) await kv.put(key, randomBytes(MIB));
   await kv.close();
   const before = (await cluster.status(3))?.incarnation;
-  // A restart moves the latest writes to tables, and leaves nothing in memory.
+  // A restart flushes the latest writes to table files, and leaves nothing in memory.
   await cluster.stop(3);
   await cluster.restart(3);
   const values = path.join(cluster.dataDir(3), 'values');
@@ -176,7 +175,7 @@ test('a replica ends when sectors of its disk go bad, and rebuilds its state at 
   await cluster.waitSameState();
 });
 
-test('a replica whose directory was replaced by an older copy stops, and starts again without a vote', async (t) => {
+test('a replica whose directory was replaced by an older copy exits, and restarts as a learner', async (t) => {
   const cluster = await startCluster({ replicas: 3, flags: ['--readmit', 'manual'] });
   t.teardown(() => cluster.close());
   await putAll(cluster, 'k');
@@ -197,7 +196,7 @@ test('a replica whose directory was replaced by an older copy stops, and starts 
   t.equal(await readAll(cluster, 'later'), KEYS);
 });
 
-test('a single replica with a damaged log does not found a new cluster', async (t) => {
+test('a single replica with a corrupted log does not bootstrap a new cluster', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   await putAll(cluster, 'k');
@@ -218,7 +217,7 @@ test('a single replica with a damaged log does not found a new cluster', async (
   t.equal(await tryPut(cluster, 1), 503, 'it still refuses writes after another start');
 });
 
-test('a replica that was down while the log was cut catches up by snapshot', async (t) => {
+test('a replica that was down while the log was truncated catches up by snapshot', async (t) => {
   const cluster = await startCluster({ replicas: 3, flags: ['--snapshot-slots', '300'] });
   t.teardown(() => cluster.close());
   await putAll(cluster, 'early');
@@ -271,7 +270,7 @@ async function staleRead(cluster: TestCluster, id: number, key: string): Promise
   return answer.status === 200 ? text : undefined;
 }
 
-test('the founder of a cluster comes back first, with an empty disk', async (t) => {
+test('the replica that bootstrapped a cluster restarts first, with an empty disk', async (t) => {
   const { data, start, first, addresses } = await grown(t);
   const kvctl = (...words: readonly string[]): Promise<RunResult> =>
     runProgram(kvctlBin, [...words, '--endpoints', addresses.join(), '--timeout', '3000']);
@@ -281,7 +280,7 @@ test('the founder of a cluster comes back first, with an empty disk', async (t) 
 
   const before = await statusOf(first);
   let running = start.all();
-  /** Stops all, and starts the founder on an empty disk. */
+  /** Stops all replicas, and starts the one that bootstrapped the cluster on an empty disk. */
   const loseFounder = async (): Promise<KvdProcess> => {
     await Promise.all(running.map((kvd) => kvd.kill('SIGTERM')));
     rmSync(data(1), { recursive: true });
@@ -325,7 +324,10 @@ test('the founder of a cluster comes back first, with an empty disk', async (t) 
   t.equal((await http(elsewhere, 'GET', '/v1/kv/b')).text, 'new', 'and it can be read');
 });
 
-/** A cluster that one replica founded and two have joined. All are started by the same commands each time. */
+/**
+ * A cluster that one replica bootstrapped and two others joined. Each replica is started with the same command line
+ * every time.
+ */
 async function grown(t: Test) {
   const directory = t.testdir({});
   const ports = await freePorts(3);

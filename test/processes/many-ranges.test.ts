@@ -1,4 +1,4 @@
-/** Transactions with many ranges, by etcd's JSON on real processes, before and after they are upgraded. */
+/** Transactions with many ranges, through etcd's JSON API on real processes, before and after a rolling upgrade. */
 import { KvdError, op } from '@kvd/client';
 import { LEVEL } from '@kvd/protocol';
 import { test } from 'tap';
@@ -28,7 +28,7 @@ interface Answer {
   }[];
 }
 
-test('128 operations of any kind are one transaction, once all replicas are upgraded', {
+test('one transaction accepts 128 operations of any kind, once all replicas are upgraded', {
   skip,
 }, async (t) => {
   const etcdPorts = await freePorts(3);
@@ -58,7 +58,7 @@ test('128 operations of any kind are one transaction, once all replicas are upgr
     upgraded.add(id);
     await cluster.restart(id);
     t.match(await txn(id, allByPrefix), { message: 'etcdserver: not capable' });
-    // A client of this release may ask an older replica, which does not know the command.
+    // A client of this release may send its request to an older replica, which does not support the command.
     for (const endpoint of cluster.endpoints) {
       const client = await cluster.connect(endpoint);
       const deletions = Array.from({ length: 20 }, (_, i) => op.deletePrefix(shelf(i)));
@@ -115,7 +115,7 @@ test('128 operations of any kind are one transaction, once all replicas are upgr
   t.ok(stored?.response_put);
   t.equal(done.responses?.length, OPERATIONS);
 
-  // In etcd deletions may overlap. The last one takes what the others leave: the gaps between them.
+  // In etcd deletions may overlap. The last one deletes what the others leave: the gaps between them.
   await fill();
   const overlapping = [...allByPrefix.slice(1), byPrefix('shelf-/')];
   overlapping[OPERATIONS - 1] = { request_delete_range: { key: base64('a'), range_end: base64('z') } };

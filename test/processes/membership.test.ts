@@ -1,6 +1,6 @@
 /**
- * Members join, leave and lose their disks while clients write, on real processes and disks, with `kvctl
- * member` as people type it. No acknowledged write is lost, and clients see no error.
+ * Members join, leave and lose their disks while clients write, on real processes and disks, using `kvctl member` as an
+ * operator would. No acknowledged write is lost, and clients see no error.
  */
 import { rmSync } from 'node:fs';
 import path from 'node:path';
@@ -23,7 +23,7 @@ const WRITERS = 2;
 const PAUSE_MS = 10;
 const REMOVED = { code: 6, signal: null };
 
-test('five replicas lose one disk after the other, and each votes again without help', async (t) => {
+test('replicas of a cluster of five lose their disks one after another, and each is readmitted as a voter automatically', async (t) => {
   const { cluster, writers } = await underLoad(t, { replicas: 5 });
   const first = await cluster.leader();
   const [one = 0, other = 0] = cluster.ids.filter((id) => id !== first);
@@ -57,7 +57,7 @@ test('five replicas lose one disk after the other, and each votes again without 
     'kvctl member list: five voters',
   );
 
-  // Asked again, because the leader has changed, and only the leader reports which replicas are refused.
+  // Look up the leader again: it has changed, and only the leader reports which replicas are refused.
   const leader = await cluster.leader();
   const [id = 0, moved = 0] = cluster.ids.filter((follower) => follower !== leader);
   await t.test(
@@ -67,7 +67,7 @@ test('five replicas lose one disk after the other, and each votes again without 
       const double = await startDouble(t, cluster, id);
       const refused = await untilMember(cluster, id, ({ note }) => /still answers/.test(note));
       t.equal(refused.incarnation, before.incarnation);
-      // The table wraps long texts.
+      // The table wraps long cells.
       t.match((await kvctl(cluster, 'status')).stdout, /not admitted[\s│]+again/, 'kvctl status says so');
 
       await cluster.kill(id);
@@ -86,7 +86,7 @@ test('five replicas lose one disk after the other, and each votes again without 
   );
 
   const rest = cluster.ids.filter((other) => other !== id);
-  await t.test('a replica comes back at another address', async (t) => {
+  await t.test('a replica restarts at a different address', async (t) => {
     await cluster.stop(moved);
     await cluster.move(moved);
     await cluster.start(moved);
@@ -98,7 +98,7 @@ test('five replicas lose one disk after the other, and each votes again without 
   t.same(writers.errors, [], 'no writer saw an error');
 });
 
-test('a cluster grows from one replica to five, shrinks to three, and moves to three others', async (t) => {
+test('a cluster grows from one replica to five, shrinks to three, and replaces all three', async (t) => {
   const { cluster, writers } = await underLoad(t, { replicas: 1 });
   const fromMs = performance.now();
   const since = (): string => `${((performance.now() - fromMs) / 1_000).toFixed(1)} s`;
@@ -109,7 +109,7 @@ test('a cluster grows from one replica to five, shrinks to three, and moves to t
   t.comment(`five voters after ${since()}`);
   t.match((await cluster.members())?.tolerance, { voters: 5, crashes: 2, lostDisks: 2, crashesNow: 2 });
 
-  await t.test('a removed replica stops, cannot come back, and does not disturb the leader', async (t) => {
+  await t.test('a removed replica exits, cannot rejoin, and does not disrupt the leader', async (t) => {
     const leader = await cluster.leader();
     const [stopped = 0, away = 0] = cluster.ids.filter((id) => id !== leader);
     await change(t, cluster, 'remove', String(stopped));
@@ -204,7 +204,7 @@ test('a change that would lose the quorum is refused, unless it is forced', asyn
     },
   );
 
-  await t.test('kvctl member moves the leadership and changes the quorum', async (t) => {
+  await t.test('kvctl member transfers leadership and changes the quorum size', async (t) => {
     await change(t, cluster, 'move-leader', String(there));
     t.equal(await cluster.leader(), there);
     await change(t, cluster, 'quorum', '3');
@@ -250,7 +250,7 @@ test('two data replicas and a witness survive the loss of each in turn', async (
   t.same(writers.errors, [], 'no writer saw an error');
 });
 
-test('a removed replica that knows only a witness stops', async (t) => {
+test('a removed replica exits even if the only remaining member that it knows is a witness', async (t) => {
   const flags = ['--alpha', '8', '--snapshot-slots', '1'];
   const cluster = await startCluster({ replicas: 3, witnesses: [3], flags });
   t.teardown(() => cluster.close());
@@ -283,7 +283,7 @@ async function underLoad(
   return { cluster, writers };
 }
 
-/** Changes the members with `kvctl member …`, and asserts that it succeeds. */
+/** Changes the membership with `kvctl member …`, and asserts that it succeeds. */
 async function change(t: Test, cluster: TestCluster, ...words: readonly string[]): Promise<void> {
   const { code, stdout, stderr } = await kvctl(cluster, 'member', ...words, '--wait', '30');
   t.equal(code, 0, `kvctl member ${words.join(' ')}: ${code === 0 ? stdout.split('\n')[0] : stderr}`);
@@ -314,7 +314,7 @@ function untilMember(
   });
 }
 
-/** Waits until the leader has heard of a replica that is not a member. */
+/** Waits until the leader lists a non-member replica as waiting to be added. */
 function untilWaiting(cluster: TestCluster, id: number): Promise<MembersReport> {
   return cluster.waitFor(`replica ${id} to wait`, async () => {
     const report = await cluster.members();

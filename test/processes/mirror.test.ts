@@ -1,6 +1,6 @@
 /**
- * A mirror equals the cluster at its revision, while leaders die and its process is paused for so long that what it
- * missed is compacted. KVD_TEST_SEED=… repeats the writes.
+ * A mirror matches the cluster at the mirror's revision, while leaders are killed and its process is paused until the
+ * events that it missed are compacted. KVD_TEST_SEED=… reproduces the writes.
  */
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
@@ -19,64 +19,67 @@ interface Told {
   readonly followed: boolean;
 }
 
-t.test('a mirror equals the cluster at its revision, whatever it slept through', async (t) => {
-  const { random, cluster, kv, run } = await startStage(t);
+t.test(
+  'a mirror matches the cluster at its revision, even after a pause across a leader crash and a compaction',
+  async (t) => {
+    const { random, cluster, kv, run } = await startStage(t);
 
-  /** Changes keys inside of the mirror and beside it; some revisions change many. */
-  const change = (): Promise<unknown> => {
-    const key = `m/${Math.floor(random() * 40)}`;
-    const kind = random();
-    if (kind < 0.5) return kv.put(key, String(random()));
-    if (kind < 0.7) return kv.put(`beside/${key}`, '');
-    return kind < 0.95 ? kv.delete(key) : kv.delete({ prefix: `m/${Math.floor(random() * 4)}` });
-  };
-  const write = async (times: number): Promise<void> => {
-    for (let i = 0; i < times; i += 10) await Promise.all(Array.from({ length: 10 }, change));
-  };
-  await write(100);
+    /** Changes keys inside and outside the mirrored prefix. Some revisions change many keys. */
+    const change = (): Promise<unknown> => {
+      const key = `m/${Math.floor(random() * 40)}`;
+      const kind = random();
+      if (kind < 0.5) return kv.put(key, String(random()));
+      if (kind < 0.7) return kv.put(`beside/${key}`, '');
+      return kind < 0.95 ? kv.delete(key) : kv.delete({ prefix: `m/${Math.floor(random() * 4)}` });
+    };
+    const write = async (times: number): Promise<void> => {
+      for (let i = 0; i < times; i += 10) await Promise.all(Array.from({ length: 10 }, change));
+    };
+    await write(100);
 
-  const child = run('mirror-reader.mjs', 'm/');
-  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
-  const next = async (): Promise<Told> => {
-    const line = await lines.next();
-    return JSON.parse(line.done === true ? '{"event":"dead"}' : line.value) as Told;
-  };
-  t.match(await next(), { event: 'whole' });
-  const synced = async (what: string): Promise<number> => {
-    const { revision } = await kv.put('beside/last', what);
-    const there: [string, string][] = [];
-    for await (const entry of kv.scan({ prefix: 'm/' })) there.push([entry.key, entry.text()]);
-    child.stdin.write('\n');
-    const told = await next();
-    t.match(told, { event: 'synced', entries: there, followed: true }, what);
-    t.ok(told.revision >= revision, 'it knows that it has everything');
-    return told.compared;
-  };
+    const child = run('mirror-reader.mjs', 'm/');
+    const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+    const next = async (): Promise<Told> => {
+      const line = await lines.next();
+      return JSON.parse(line.done === true ? '{"event":"dead"}' : line.value) as Told;
+    };
+    t.match(await next(), { event: 'whole' });
+    const synced = async (what: string): Promise<number> => {
+      const { revision } = await kv.put('beside/last', what);
+      const there: [string, string][] = [];
+      for await (const entry of kv.scan({ prefix: 'm/' })) there.push([entry.key, entry.text()]);
+      child.stdin.write('\n');
+      const told = await next();
+      t.match(told, { event: 'synced', entries: there, followed: true }, what);
+      t.ok(told.revision >= revision, 'it knows that it has everything');
+      return told.compared;
+    };
 
-  await write(200);
-  await synced('after writes');
-  for (const sleeps of ['once', 'again']) {
-    const leader = await cluster.leader();
-    child.kill('SIGSTOP');
-    // Its connection dies, too. Otherwise the events would wait for it there.
-    await cluster.kill(leader);
-    await write(150);
-    await kv.compact(await kv.revision());
-    await write(20);
-    child.kill('SIGCONT');
-    await synced(`slept past a compaction, ${sleeps}`);
-    await cluster.restart(leader);
-    await write(50);
-    await synced('after the replica came back');
-  }
-  // Progress comes every few seconds. If sync() waited for it, this would take minutes.
-  for (let i = 0; i < 20; i += 1) await synced('a round trip');
-  t.ok((await synced('at the end')) > 10, 'the mirror was compared with the cluster many times');
-  child.stdin.end();
-  t.match(await next(), { event: 'closed', loop: 'ended', signal: 'KVD_CLOSED' });
-});
+    await write(200);
+    await synced('after writes');
+    for (const sleeps of ['once', 'again']) {
+      const leader = await cluster.leader();
+      child.kill('SIGSTOP');
+      // This also breaks the mirror's connection. Otherwise the events would be buffered in it.
+      await cluster.kill(leader);
+      await write(150);
+      await kv.compact(await kv.revision());
+      await write(20);
+      child.kill('SIGCONT');
+      await synced(`slept past a compaction, ${sleeps}`);
+      await cluster.restart(leader);
+      await write(50);
+      await synced('after the replica came back');
+    }
+    // Progress notifications arrive every few seconds. If sync() waited for them, this would take minutes.
+    for (let i = 0; i < 20; i += 1) await synced('a round trip');
+    t.ok((await synced('at the end')) > 10, 'the mirror was compared with the cluster many times');
+    child.stdin.end();
+    t.match(await next(), { event: 'closed', loop: 'ended', signal: 'KVD_CLOSED' });
+  },
+);
 
-t.test('a mirror ends with its loops, and with the right to read', async (t) => {
+t.test('closing a mirror ends its change iterators, and revoking its token fails the mirror', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const kvctl = async (...words: string[]): Promise<string> => {

@@ -1,4 +1,4 @@
-/** Replicas behind tunnels, with slow name servers, and with names that mislead. */
+/** Replicas behind tunnels, with slow DNS, and with host names that resolve to loopback. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
@@ -32,7 +32,7 @@ async function run(program: string, args: readonly string[], env: Record<string,
 const addressesOf = (members: unknown): string[] =>
   (members as readonly { readonly address: string }[]).map(({ address }) => address);
 
-/** The addresses that a replica gives to a client that connects. */
+/** The addresses that a replica advertises to a client that connects. */
 function toldToClients(t: Test, port: number): Promise<string[]> {
   return new Promise((resolve, reject) => {
     const socket = new ClientSocket(
@@ -50,7 +50,7 @@ function toldToClients(t: Test, port: number): Promise<string[]> {
   });
 }
 
-test('replicas can found a cluster with --dial addresses, and give clients the public ones', async (t) => {
+test('replicas can bootstrap a cluster with --dial addresses, and advertise the public ones to clients', async (t) => {
   const directory = t.testdir({});
   const [one = 0, two = 0, ...outside] = await freePorts(4);
   const dial = peersOf([one, two]);
@@ -71,10 +71,10 @@ test('replicas can found a cluster with --dial addresses, and give clients the p
   for (const replica of replicas) t.equal(await replica.kill('SIGTERM'), 0);
 });
 
-test('replicas and clients connect even if the name service is slow', async (t) => {
+test('replicas and clients connect even if DNS is slow', async (t) => {
   const directory = t.testdir({});
   const ports = await freePorts(2);
-  // Longer than a replica or a client waits for an answer.
+  // Longer than a replica or a client waits for a response.
   const env = named(5_500);
   const peers = ports.map((port, i) => `${i + 1}=db${i + 1}.test:${port}`).join(',');
   const replicas = ports.map(
@@ -108,7 +108,7 @@ test('replicas and clients connect even if the name service is slow', async (t) 
   t.not(limited.exitCode, 0, 'a --timeout of the user still holds');
 });
 
-test('a replica whose own name means loopback warns that other machines cannot reach it', async (t) => {
+test('a replica whose own host name resolves to loopback warns that other machines cannot reach it', async (t) => {
   const directory = t.testdir({});
   const [one = 0, two = 0, three = 0] = await freePorts(3);
   const start = (id: number, data: string, peers: string): KvdProcess =>
@@ -130,7 +130,7 @@ test('a replica whose own name means loopback warns that other machines cannot r
     t.notMatch(replica.stderr, /WARNING/, 'there is no warning if all replicas are on one machine');
 });
 
-test('the health check of the Docker image asks the configured port whether kvd is alive', async (t) => {
+test('the health check of the Docker image probes the configured port for liveness', async (t) => {
   const [port = 0, absent = 0] = await freePorts(2);
   const env = {
     KVD_ID: '1',

@@ -1,7 +1,7 @@
 /**
- * Malformed, deep, huge and wrongly typed values under every reserved key, and then every reader that users have, at a
- * follower. Each reader answers or names the problem, bad records hide no good ones, and no replica ends or stalls.
- * KVD_TEST_SEED=… repeats the values.
+ * Writes malformed, deeply nested, huge and wrongly typed values under every reserved key, then runs every user-facing
+ * reader against a follower. Each reader responds or reports the problem, invalid records do not hide valid ones, and
+ * no replica exits or stalls. KVD_TEST_SEED=… reproduces the values.
  */
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -48,7 +48,7 @@ async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   return found;
 }
 
-/** The lines of an answer that must succeed. */
+/** The JSON lines of the response to a request that must succeed. */
 async function lines(url: string, init?: RequestInit): Promise<Record<string, unknown>[]> {
   const response = await fetch(`http://${follower}${url}`, init);
   const stdout = await response.text();
@@ -63,7 +63,8 @@ function calmed({ key, value }: { readonly key: Buffer; readonly value: Buffer }
   return { key, value: Buffer.from(text, 'latin1').subarray(0, VALUE_BYTES_MAX) };
 }
 
-// The good records of a failed job come first. The other good ones come last, so that no odd key takes their place.
+// The valid records of a failed job are written first. The other valid records are written last, so that no malformed
+// entry overwrites them.
 const queue = kv.queue('q');
 await queue.add('fails', { id: 'good-failed', attempts: 1 });
 const failing = queue.work(() => Promise.reject(new Error('as planned')), { onFailed: () => undefined });
@@ -96,7 +97,7 @@ await kv.txn().then(op.append('q', 'good entry')).commit();
 const member = await kv.group('q').join({ value: 'good member' });
 const idsOf = (records: readonly { readonly id?: unknown }[]) => records.map(({ id }) => id);
 
-t.test('the client lists the good records among the odd ones', async (t) => {
+t.test('the client lists the valid records among the malformed ones', async (t) => {
   const jobs = idsOf(await all(queue.jobs()));
   t.ok(jobs.includes('good-delayed') && jobs.includes('good-failed'), 'jobs()');
   t.ok(idsOf(await all(queue.failed())).includes('good-failed'), 'failed()');
@@ -111,33 +112,39 @@ t.test('the client lists the good records among the odd ones', async (t) => {
     if (Buffer.from(key).toString().endsWith(member.id)) break;
 });
 
-t.test('a reader that follows a journal is not led past its end by a key far ahead', async (t) => {
-  const journal = kv.journal('q');
-  let last = '';
-  for await (const entry of journal.read({ follow: true, signal: AbortSignal.timeout(30_000) })) {
-    if (entry.text() === 'good entry') await journal.append('later entry');
-    last = entry.text();
-    if (last === 'later entry') break;
-  }
-  t.equal(last, 'later entry');
-});
+t.test(
+  'a key with a huge sequence number does not make a following journal reader skip past the end',
+  async (t) => {
+    const journal = kv.journal('q');
+    let last = '';
+    for await (const entry of journal.read({ follow: true, signal: AbortSignal.timeout(30_000) })) {
+      if (entry.text() === 'good entry') await journal.append('later entry');
+      last = entry.text();
+      if (last === 'later entry') break;
+    }
+    t.equal(last, 'later entry');
+  },
+);
 
-t.test('a replicated object whose keys were edited says so', async (t) => {
-  const head = '{"id":"s","through":0,"parts":1,"bytes":1,"hash":""}';
-  const edits = [['null'], ['{'], [DEEP], ['{"through":"x"}'], [head], [head, '{'], [head, '1']];
-  for (const [i, [value = '', snapshot]] of edits.entries()) {
-    await kv.put(`kvd/object/edited-${i}/log/head`, value);
-    if (snapshot !== undefined) await kv.put(`kvd/object/edited-${i}/snapshot/s/000000`, snapshot);
-    const joined = kv.replicate(`edited-${i}`, { version: 1, initial: () => ({}), apply: () => undefined });
-    const error: unknown = await joined.catch((thrown: unknown) => thrown);
-    t.ok(
-      error instanceof KvdError && /edited by hand/.test(error.message),
-      `${value.slice(0, 20)}: ${String(error)}`,
-    );
-  }
-});
+t.test(
+  'joining a replicated object whose keys were edited manually fails with an error that says so',
+  async (t) => {
+    const head = '{"id":"s","through":0,"parts":1,"bytes":1,"hash":""}';
+    const edits = [['null'], ['{'], [DEEP], ['{"through":"x"}'], [head], [head, '{'], [head, '1']];
+    for (const [i, [value = '', snapshot]] of edits.entries()) {
+      await kv.put(`kvd/object/edited-${i}/log/head`, value);
+      if (snapshot !== undefined) await kv.put(`kvd/object/edited-${i}/snapshot/s/000000`, snapshot);
+      const joined = kv.replicate(`edited-${i}`, { version: 1, initial: () => ({}), apply: () => undefined });
+      const error: unknown = await joined.catch((thrown: unknown) => thrown);
+      t.ok(
+        error instanceof KvdError && /edited by hand/.test(error.message),
+        `${value.slice(0, 20)}: ${String(error)}`,
+      );
+    }
+  },
+);
 
-t.test('HTTP', async (t) => {
+t.test('the HTTP API lists the valid records among the malformed ones', async (t) => {
   const jobs = idsOf(await lines('/v1/queues/q'));
   t.ok(jobs.includes('good-delayed') && jobs.includes('good-failed'), 'jobs');
   t.ok(idsOf((await lines('/v1/schedules/q')).flat()).includes('good-schedule'), 'schedules');
@@ -158,7 +165,7 @@ t.test('HTTP', async (t) => {
     await t.resolves(lines(url), url);
 });
 
-t.test('the etcd API', async (t) => {
+t.test('the etcd API reads a range that holds malformed values', async (t) => {
   const base64 = (text: string): string => Buffer.from(text).toString('base64');
   const body = JSON.stringify({ key: base64('kvd/'), range_end: base64('kvd0'), sort_target: 'VALUE' });
   const response = await fetch(`http://127.0.0.1:${etcdPorts[followerId - 1]}/v3/kv/range`, {
@@ -169,16 +176,19 @@ t.test('the etcd API', async (t) => {
   t.ok(kvs.some(({ value }) => value === base64('good member')));
 });
 
-t.test('the console', async (t) => {
-  switchEndpoint(`http://${follower}`);
-  const { queues, groups } = await readCoordination(AbortSignal.timeout(60_000));
-  t.ok(queues.some(({ name }) => name === 'q'));
-  t.ok(groups.some(({ members }) => members.includes('good member')));
-  for (const text of [DEEP, ...odd.map(({ value }) => value.toString())])
-    if (editable(text).text.length > 200 * text.length) t.fail(`${text.slice(0, 20)} is laid out too long`);
-});
+t.test(
+  'the console reads queues and groups among malformed values, and bounds the size of formatted values',
+  async (t) => {
+    switchEndpoint(`http://${follower}`);
+    const { queues, groups } = await readCoordination(AbortSignal.timeout(60_000));
+    t.ok(queues.some(({ name }) => name === 'q'));
+    t.ok(groups.some(({ members }) => members.includes('good member')));
+    for (const text of [DEEP, ...odd.map(({ value }) => value.toString())])
+      if (editable(text).text.length > 200 * text.length) t.fail(`${text.slice(0, 20)} is laid out too long`);
+  },
+);
 
-t.test('kvctl', async (t) => {
+t.test('kvctl lists the valid records among the malformed ones', async (t) => {
   const commands = [
     ['good-delayed', 'queue', 'list', 'q'],
     ['good-failed', 'queue', 'failed', 'q'],
@@ -196,7 +206,7 @@ t.test('kvctl', async (t) => {
   }
 });
 
-t.test('a backup and a dump hold the odd values, and can be read back', async (t) => {
+t.test('a backup and a dump hold the malformed values, and can be read back', async (t) => {
   const [backup, dump] = [path.join(folder, 'backup'), path.join(folder, 'dump.jsonl')];
   const dumped = await kvctl('dump', 'kvd/');
   writeFileSync(dump, dumped.stdout);
@@ -211,22 +221,25 @@ t.test('a backup and a dump hold the odd values, and can be read back', async (t
   }
 });
 
-t.test('failed jobs are retried and taken, whatever else the queue holds', async (t) => {
-  await queue.retryAll();
-  t.not((await queue.get('good-failed'))?.state, 'failed');
-  await kv.put('kvd/queue/taken/job/bad', '{"data":1,"attempts":{"toString":1,"valueOf":1}}');
-  await kv.put('kvd/queue/taken/ready/0000000000000001', 'bad');
-  await kv.queue('taken').add(2, { id: 'good' });
-  t.match(await lines('/v1/queues/taken/take?wait_ms=10000', { method: 'POST' }), [{ id: 'good' }]);
-});
+t.test(
+  'failed jobs can be retried and valid jobs taken, despite malformed records in the queue',
+  async (t) => {
+    await queue.retryAll();
+    t.not((await queue.get('good-failed'))?.state, 'failed');
+    await kv.put('kvd/queue/taken/job/bad', '{"data":1,"attempts":{"toString":1,"valueOf":1}}');
+    await kv.put('kvd/queue/taken/ready/0000000000000001', 'bad');
+    await kv.queue('taken').add(2, { id: 'good' });
+    t.match(await lines('/v1/queues/taken/take?wait_ms=10000', { method: 'POST' }), [{ id: 'good' }]);
+  },
+);
 
-t.test('a token that ends after the last date is listed', async (t) => {
+t.test('a token that expires after the largest representable date is listed', async (t) => {
   const create = { name: 'far', id: 'ab'.repeat(16), ends: Number.MAX_SAFE_INTEGER };
   await lines('/v1/auth', { method: 'POST', body: JSON.stringify({ create }) });
   t.match(await lines('/v1/auth?tokens=true'), [{ tokens: [{ name: 'far', ends: /^\+275760/ }] }]);
 });
 
-t.test('another queue works, and all replicas agree, also after a restart', async (t) => {
+t.test('another queue still works, and all replicas have the same state after a restart', async (t) => {
   const other = kv.queue('other');
   const worker = other.work(() => 'done');
   await other.add(1, { id: 'j', delayMs: 50, keepMs: 60_000 });

@@ -1,7 +1,7 @@
 /**
- * Runs the commands of docs/MEMBERS.md as written and in their order, on machines that are directories here
- * (support/machines.ts). Before a section the test causes the problem that it solves: a disk dies, a machine
- * is gone.
+ * Runs the commands of docs/MEMBERS.md as written and in order, on machines that are simulated by directories
+ * (support/machines.ts). Before each section the test causes the problem that the section solves, such as a failed disk
+ * or a lost machine.
  */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
@@ -11,17 +11,17 @@ import { Machines } from '../support/machines.js';
 
 const manual = readFileSync(path.join(root, 'docs', 'MEMBERS.md'), 'utf8');
 const ANYWHERE = 'anywhere';
-/** How long `member list` is repeated until it shows what the page says. */
+/** How long `member list` is retried until it shows the expected output. */
 const LIST_MS = 20_000;
 
 interface Page {
   readonly title: string;
   /** Causes the problem that the section solves. */
   readonly before?: (machines: Machines) => Promise<void>;
-  /** Expected output of each `member list` in it, in their order. */
+  /** Expected output of each `member list` in the section, in order. */
   readonly lists: readonly RegExp[];
   readonly shows?: Readonly<Record<string, RegExp>>;
-  /** Machines whose replica is removed, and so ends with exit code 6. */
+  /** Machines whose replica is removed, and therefore exits with code 6. */
   readonly removed?: readonly string[];
 }
 

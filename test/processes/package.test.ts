@@ -1,4 +1,7 @@
-/** The packages that `npm run pack` makes, installed with plain npm in a folder that knows nothing of this checkout. */
+/**
+ * The packages that `npm run pack` builds, installed with plain npm in a directory that is independent of this
+ * checkout.
+ */
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -8,7 +11,7 @@ import { root } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 import { shownPrograms } from '../support/shown-programs.js';
 
-/** The settings of compilers, and the endings of files that they compile. */
+/** TypeScript's `module` and `moduleResolution` settings, each with the extension of the file to compile. */
 const COMPILERS = [
   ['nodenext', 'nodenext', 'mts'],
   ['nodenext', 'nodenext', 'cts'],
@@ -51,7 +54,7 @@ const kv = await replica.connect({ timeoutMs: 60_000 });
 console.log(String((await kv.add('starts', 1)).value));
 await replica.stop();
 `;
-/** For CommonJS inside a module, which esbuild leaves to its user. */
+/** Lets CommonJS code run inside an ES module bundle. esbuild leaves this shim to its user. */
 const BANNER =
   "--banner:js=import { createRequire } from 'node:module'; const require = createRequire(import.meta.url); const __filename = import.meta.filename;";
 
@@ -98,7 +101,7 @@ test('a program writes', async () => {
 }, 120_000);
 `;
 
-test('an installed package has the commands, the client, Level, and clusters for tests', async (t) => {
+test('an installed package provides the commands, the client, the Level adapter, and test clusters', async (t) => {
   execFileSync('npm', ['run', '--silent', 'pack'], { cwd: root, stdio: 'pipe' });
   const packages = readdirSync(path.join(root, 'dist')).map((file) => path.join(root, 'dist', file));
   const all = packages.find((file) => /kvd-\d/.test(file)) ?? '';
@@ -235,7 +238,7 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
   t.doesNotThrow(() => run(bin('vitest'), ['run', 'kvd.spec.mjs']), 'Vitest');
 });
 
-/** Packages that were fetched once need not be fetched again. */
+/** The user's npm cache, so that packages are not downloaded again. */
 function cacheOfNpm(): string {
   return execFileSync('npm', ['config', 'get', 'cache'], { encoding: 'utf8' }).trim();
 }

@@ -1,4 +1,4 @@
-/** The playground in Chromium: as files without a server, and from the console of a replica. */
+/** The playground in Chromium: as static files without a server, and from the console of a replica. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import path from 'node:path';
@@ -31,7 +31,7 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
   const page = await open(address);
   const twice = { broken: 'lowest-ballot', chosen: [{ slot: 1 }, { slot: 2, values: ['empty', 'blue'] }] };
 
-  await t.test('an exercise is solved by hand, and a step back undoes it', async (t) => {
+  await t.test('an exercise is solved manually, and stepping back undoes the last step', async (t) => {
     t.match(await after(page, 0), { broken: null, chosen: [{ slot: 1, values: ['members'] }] });
     await page.getByRole('combobox', { name: 'Break a rule' }).selectOption('lowest-ballot');
     await page.getByText('Switched off.').waitFor();
@@ -58,7 +58,7 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
     t.match(await after(page, 9), twice);
   });
 
-  await t.test('its link shows the same run elsewhere, or says that it does not', async (t) => {
+  await t.test('a shared link reproduces the run in another page, or warns if it cannot', async (t) => {
     const other = await open(page.url());
     t.same(await after(other, 9), await after(page, 9));
     t.equal(await other.getByRole('alert').innerText(), '');
@@ -72,7 +72,7 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
     await other.close();
   });
 
-  await t.test('its picture is saved as SVG', async (t) => {
+  await t.test('the diagram is saved as SVG', async (t) => {
     const [download] = await Promise.all([
       page.waitForEvent('download'),
       page.getByText('Save as SVG').click(),
@@ -80,20 +80,23 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
     t.match(readFileSync(await download.path(), 'utf8'), /^<svg xmlns=.*replica 3.*accept 2 at 3\.3/s);
   });
 
-  await t.test('it is for everybody, on a phone and a desk, light and dark', async (t) => {
-    await page.evaluate(AXE);
-    for (const [colorScheme, width] of [
-      ['light', 375],
-      ['dark', 1280],
-    ] as const) {
-      await page.emulateMedia({ colorScheme });
-      await page.setViewportSize({ width, height: 800 });
-      t.same(await page.evaluate(FAULTS), [], colorScheme);
-      t.equal(await page.evaluate('document.documentElement.scrollWidth'), width);
-    }
-  });
+  await t.test(
+    'the page passes accessibility checks at phone width in light mode and desktop width in dark mode',
+    async (t) => {
+      await page.evaluate(AXE);
+      for (const [colorScheme, width] of [
+        ['light', 375],
+        ['dark', 1280],
+      ] as const) {
+        await page.emulateMedia({ colorScheme });
+        await page.setViewportSize({ width, height: 800 });
+        t.same(await page.evaluate(FAULTS), [], colorScheme);
+        t.equal(await page.evaluate('document.documentElement.scrollWidth'), width);
+      }
+    },
+  );
 
-  await t.test('"show me" plays the way there', async (t) => {
+  await t.test('"Show me" plays the solution of an exercise', async (t) => {
     await page.getByRole('combobox', { name: 'Break a rule' }).selectOption('small-quorum-odd');
     await after(page, 0);
     await page.getByRole('combobox', { name: 'Pace' }).selectOption({ label: 'quick' });
@@ -101,34 +104,44 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
     t.match(await after(page, 4), { verdict: /^Two values/ });
   });
 
-  await t.test('a seed gives the run that kvd-sim makes, and its trace file opens, too', async () => {
-    const { recording = [] } = await simulate(planOf(7, 3, null), { records: true });
-    await page.goto(`${address}#seed=7&replicas=3`);
-    const length = page.getByText(`0 of ${recording.length - 1}`, { exact: true });
-    await length.waitFor();
-    await page.getByRole('button', { name: 'Back to playing' }).click();
-    const file = path.join(t.testdir({}), 'trace.jsonl');
-    writeFileSync(file, recording.map((line) => JSON.stringify(line)).join('\n'));
-    await page.getByLabel('its trace file').setInputFiles(file);
-    await length.waitFor();
-  });
+  await t.test(
+    "a seed gives the same run as kvd-sim, and the run's trace file can be opened too",
+    async () => {
+      const { recording = [] } = await simulate(planOf(7, 3, null), { records: true });
+      await page.goto(`${address}#seed=7&replicas=3`);
+      const length = page.getByText(`0 of ${recording.length - 1}`, { exact: true });
+      await length.waitFor();
+      await page.getByRole('button', { name: 'Back to playing' }).click();
+      const file = path.join(t.testdir({}), 'trace.jsonl');
+      writeFileSync(file, recording.map((line) => JSON.stringify(line)).join('\n'));
+      await page.getByLabel('its trace file').setInputFiles(file);
+      await length.waitFor();
+    },
+  );
 
-  await t.test('the console draws what its cluster did, and leads to the playground', async (t) => {
-    const cluster = await startCluster({ replicas: 3 });
-    t.teardown(() => cluster.close());
-    await cluster.leader();
-    const live = await openConsole(browser, Number(cluster.address(1).split(':')[1]), '#/protocol');
-    await live.getByRole('button', { name: 'Put something and follow it' }).click();
-    await live.getByText('A picture of the latest steps').click();
-    await live
-      .locator('.picture')
-      .getByText(/^accept \d+ at/)
-      .first()
-      .waitFor();
-    await live.evaluate("location.hash = '#/learn'");
-    await live.getByRole('link', { name: 'playground' }).click();
-    await live.getByRole('button', { name: 'Put: replica 2' }).click();
-    await live.getByRole('region', { name: 'Messages' }).getByText('Accept blue in slot 2').first().waitFor();
-  });
+  await t.test(
+    "the console draws a diagram of its cluster's messages, and links to the playground",
+    async (t) => {
+      const cluster = await startCluster({ replicas: 3 });
+      t.teardown(() => cluster.close());
+      await cluster.leader();
+      const live = await openConsole(browser, Number(cluster.address(1).split(':')[1]), '#/protocol');
+      await live.getByRole('button', { name: 'Put something and follow it' }).click();
+      await live.getByText('A picture of the latest steps').click();
+      await live
+        .locator('.picture')
+        .getByText(/^accept \d+ at/)
+        .first()
+        .waitFor();
+      await live.evaluate("location.hash = '#/learn'");
+      await live.getByRole('link', { name: 'playground' }).click();
+      await live.getByRole('button', { name: 'Put: replica 2' }).click();
+      await live
+        .getByRole('region', { name: 'Messages' })
+        .getByText('Accept blue in slot 2')
+        .first()
+        .waitFor();
+    },
+  );
   t.same(complaints, []);
 });

@@ -1,6 +1,7 @@
 /**
- * A power cut on a real file system. Three replicas write to ext4 on a loop device. They are killed, and the device's
- * image is copied at once: the copy lacks all that was only in the page cache. The cluster goes on from the copy.
+ * Power loss on a real file system. Three replicas write to ext4 on a loop device. They are killed, and the device's
+ * image is copied immediately, so the copy lacks everything that was only in the page cache. The cluster restarts from
+ * the copy.
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -11,7 +12,10 @@ import { test } from 'tap';
 import { TestCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 
-/** Puts before each cut. The first ends in the first round of the write-ahead file, the second in a later one. */
+/**
+ * Number of puts before each power loss. The first run ends in the first pass over the write-ahead log (WAL) file, the
+ * second in a later pass.
+ */
 const PUTS = [40, 300];
 
 const noLoopDevice =
@@ -22,7 +26,7 @@ const noLoopDevice =
 
 const run = (program: string, ...args: string[]): void => void execFileSync(program, args, { stdio: 'pipe' });
 
-test('what was acknowledged is there after a power cut of all replicas', {
+test('acknowledged writes survive a power loss on all replicas', {
   skip: noLoopDevice,
 }, async (t) => {
   const place = mkdtempSync(path.join(tmpdir(), 'kvd-power-cut-'));
@@ -31,7 +35,7 @@ test('what was acknowledged is there after a power cut of all replicas', {
     string,
     string,
   ];
-  // The journal is committed only when somebody syncs.
+  // With this interval, the ext4 journal is committed only by an explicit sync.
   const mount = (): void => run('mount', '-o', 'loop,commit=300', image, disk);
   const cluster = new TestCluster(await freePorts(3), { replicas: 3 });
   t.teardown(async () => {

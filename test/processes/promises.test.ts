@@ -1,14 +1,14 @@
 /**
- * What kvd promises, each thing once on three real replicas: nothing acknowledged is lost, nothing is done
- * twice, watchers miss nothing, a lease ends with its holder, a backup holds what was there. The long tests
- * beside this one try the same for minutes and with more faults.
+ * Checks each of kvd's guarantees once, on three real replicas: no acknowledged write is lost, nothing is applied
+ * twice, watchers miss no event, a lease expires when its holder stops renewing it, and a backup is complete. The
+ * long-running tests in this directory check the same for minutes and with more faults.
  */
 import path from 'node:path';
 import { test } from 'tap';
 import { kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 import { assertNothingLost, letRun, Writers } from '../support/writers.js';
 
-test('acknowledged writes survive the death of the leader and of all replicas, and watchers see each once', async (t) => {
+test('acknowledged writes survive a crash of the leader and of all replicas, and watchers see each once', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();

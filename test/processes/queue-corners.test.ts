@@ -1,4 +1,4 @@
-/** What the manual promises of jobs where things are not usual, at a follower. */
+/** The manual's guarantees for job queues in edge cases, tested through a follower. */
 import { spawn, spawnSync } from 'node:child_process';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
@@ -35,7 +35,7 @@ async function post(rest: string, options: RequestInit = {}) {
 }
 const workersOf = (queue: string) => kv.count({ prefix: `kvd/queue/${queue}/worker/` });
 
-t.test('an idle worker asks once, and waits', async (t) => {
+t.test('an idle worker waits in a long poll instead of polling repeatedly', async (t) => {
   const queue = kv.queue('idle');
   const counted = queue as unknown as { ask: (...args: unknown[]) => Promise<unknown> };
   const { ask } = counted;
@@ -48,7 +48,7 @@ t.test('an idle worker asks once, and waits', async (t) => {
   await worker.close();
 });
 
-t.test('an id is free again after keepMs, and a job tells its times', async (t) => {
+t.test('a job id can be reused after keepMs, and a job reports its timestamps', async (t) => {
   const queue = kv.queue('kept', { keepMs: 1_500 });
   const worker = queue.work(() => 'sent');
   await queue.add(1, { id: 'a' });
@@ -61,29 +61,32 @@ t.test('an id is free again after keepMs, and a job tells its times', async (t) 
   t.ok(keptMs >= 1_500 && keptMs < 50_000, `${keptMs} ms, though its result would be known for a minute`);
 });
 
-t.test('result() does not say that a job is done which was deleted', async (t) => {
+t.test('result() rejects for a deleted job instead of reporting it as done', async (t) => {
   const queue = kv.queue('deleted');
   await queue.add(1, { id: 'a' });
   await kv.delete('kvd/queue/deleted/job/a');
   await t.rejects(queue.result('a'), { code: 'KVD_NOT_FOUND' });
 });
 
-t.test('a schedule that each start of a program says again keeps its time', async (t) => {
-  const queue = kv.queue('again');
-  await queue.schedule('s', { everyMs: 3_600_000 }, 1);
-  const [first] = await queue.schedules();
-  await queue.schedule('s', { everyMs: 3_600_000 }, 2);
-  await fetch(`http://${follower}/v1/schedules/again/s?every_ms=3600000`, { method: 'PUT', body: '3' });
-  t.same(await queue.schedules(), [{ ...first, data: 3 }]);
-  for (const wrong of [
-    { everyMs: 2 ** 53 - 1 },
-    { cron: '0 7 * * *', timeZone: 'Mars' },
-    { cron: '0 0 31 2 *' },
-  ])
-    await t.rejects(queue.schedule('s', wrong, 4), { code: 'KVD_BAD_REQUEST' });
-});
+t.test(
+  'registering a schedule again, as a program does at each start, keeps its next run time',
+  async (t) => {
+    const queue = kv.queue('again');
+    await queue.schedule('s', { everyMs: 3_600_000 }, 1);
+    const [first] = await queue.schedules();
+    await queue.schedule('s', { everyMs: 3_600_000 }, 2);
+    await fetch(`http://${follower}/v1/schedules/again/s?every_ms=3600000`, { method: 'PUT', body: '3' });
+    t.same(await queue.schedules(), [{ ...first, data: 3 }]);
+    for (const wrong of [
+      { everyMs: 2 ** 53 - 1 },
+      { cron: '0 7 * * *', timeZone: 'Mars' },
+      { cron: '0 0 31 2 *' },
+    ])
+      await t.rejects(queue.schedule('s', wrong, 4), { code: 'KVD_BAD_REQUEST' });
+  },
+);
 
-t.test('after a pause a schedule runs once', async (t) => {
+t.test('a schedule accumulates only one waiting job while its queue is paused', async (t) => {
   const queue = kv.queue('paused');
   await queue.pause();
   await queue.schedule('s', { everyMs: 20 }, null);
@@ -92,7 +95,7 @@ t.test('after a pause a schedule runs once', async (t) => {
   await queue.unschedule('s');
 });
 
-t.test('keys by hand that no command can name do not stop the leader', async (t) => {
+t.test('manually written queue keys that no command can encode do not stop the leader', async (t) => {
   const long = 'x'.repeat(2_000);
   await kv.put('kvd/queue/hand/schedule/huge', `{"everyMs":${2 ** 53 - 1}}`);
   await kv.put('kvd/queue/hand/schedule/early', '{"everyMs":100000,"nextMs":-5}');
@@ -105,7 +108,7 @@ t.test('keys by hand that no command can name do not stop the leader', async (t)
   await worker.close();
 });
 
-t.test('a worker goes on when all keys of its queue are deleted', async (t) => {
+t.test('a worker keeps working when all keys of its queue are deleted', async (t) => {
   const queue = kv.queue('purged');
   const worker = queue.work(() => 'done');
   await until('the worker', () => workersOf('purged'));
@@ -115,7 +118,7 @@ t.test('a worker goes on when all keys of its queue are deleted', async (t) => {
   await worker.close();
 });
 
-t.test('no more handlers run than the concurrency, though they go on after finish()', async (t) => {
+t.test('running handlers never exceed the concurrency, even if they continue after finish()', async (t) => {
   const queue = kv.queue('narrow');
   let [running, most] = [0, 0];
   const worker = queue.work(async (job) => {
@@ -130,7 +133,7 @@ t.test('no more handlers run than the concurrency, though they go on after finis
   t.equal(most, 1);
 });
 
-t.test('a job that is cancelled hears it, though another one has its id at once', async (t) => {
+t.test("a canceled job's signal is aborted, even if a new job reuses its id immediately", async (t) => {
   const queue = kv.queue<number>('twins');
   const begun: Job<number>[] = [];
   const worker = queue.work((job) => (begun.push(job) === 1 ? new Promise(() => undefined) : job.data));
@@ -149,26 +152,29 @@ t.test('a job that is cancelled hears it, though another one has its id at once'
   await worker.close();
 });
 
-t.test('a step gives the same to each attempt, and a result that is no JSON is told', async (t) => {
-  const queue = kv.queue('steps');
-  const seen: unknown[] = [];
-  const worker = queue.work(async (job) => {
-    await job.step('date', () => Promise.reject(new Error('not now'))).catch(() => undefined);
-    if (seen.push(await job.step('date', () => new Date(0))) === 1) throw new Error('again');
-    return new Map();
-  });
-  const warned = once(process, 'warning');
-  await queue.add(1, { id: 'a', backoffMs: 0, attemptTimeoutMs: 300 * 86_400_000 });
-  t.match(await warned, [{ message: /its result is not kept.*Map/ }]);
-  t.strictSame(seen, ['1970-01-01T00:00:00.000Z', '1970-01-01T00:00:00.000Z']);
-  await worker.close();
-});
+t.test(
+  'a step returns the same value in each attempt, and a result that is not JSON causes a warning',
+  async (t) => {
+    const queue = kv.queue('steps');
+    const seen: unknown[] = [];
+    const worker = queue.work(async (job) => {
+      await job.step('date', () => Promise.reject(new Error('not now'))).catch(() => undefined);
+      if (seen.push(await job.step('date', () => new Date(0))) === 1) throw new Error('again');
+      return new Map();
+    });
+    const warned = once(process, 'warning');
+    await queue.add(1, { id: 'a', backoffMs: 0, attemptTimeoutMs: 300 * 86_400_000 });
+    t.match(await warned, [{ message: /its result is not kept.*Map/ }]);
+    t.strictSame(seen, ['1970-01-01T00:00:00.000Z', '1970-01-01T00:00:00.000Z']);
+    await worker.close();
+  },
+);
 
 t.test('workers over HTTP', async (t) => {
   const queue = kv.queue('http');
   const late = post('http/take?wait_ms=60000&ttl_ms=3000');
   await until('the worker', () => workersOf('http'));
-  // What is tested: the wait is longer than the time to live.
+  // The case under test: the long poll lasts longer than the TTL.
   await sleep(4_000);
   for (const id of ['a', 'b']) await queue.add(1, { id });
   const { id, claim } = await late;
@@ -218,7 +224,7 @@ t.test('the examples of the manual', async (t) => {
     return child;
   };
 
-  await t.test('a job for each time, on one of three machines', async (t) => {
+  await t.test('each scheduled time runs one job, on one of three machines', async (t) => {
     const times: string[] = [];
     const machines = [1, 2, 3].map(() => start(process.execPath, 'every-minute.mjs', '* * * * * *'));
     for (const { stdout } of machines)
@@ -229,14 +235,15 @@ t.test('the examples of the manual', async (t) => {
     await kv.queue('chores').unschedule('tidy-up');
   });
 
-  await t.test('an order that is killed in each of its five steps', async (t) => {
+  await t.test('an order completes although its worker is killed in each of its five steps', async (t) => {
     const { code, stdout } = await runProgram(example('order-steps.mjs'), [endpoints]);
     t.equal(code, 0);
     t.match(
       stdout,
       /^(a worker was killed in \w+\n){5}reserve done, charge done, pack done, ship done, mail done\n$/,
     );
-    // Each was called by the worker that died in it, and by the next one. A busy machine may lose a lease, too.
+    // Each service was called by the worker that was killed in that step, and by the next worker. On a busy machine a
+    // lease may also expire.
     let calls = 0;
     for await (const { version } of kv.scan({ prefix: 'services/' })) calls += version;
     t.ok(calls >= 10 && calls < 15, `${calls} calls; 20 without steps`);
@@ -255,7 +262,7 @@ t.test('the examples of the manual', async (t) => {
 
 const before = releasedProgram('3e21637');
 
-t.test('a client of 0.3.0 works beside one of today', { skip: before === null }, async (t) => {
+t.test('a 0.3.0 client and a current client share a queue', { skip: before === null }, async (t) => {
   const file = path.join(before?.kvd ?? '', '../../packages/client/dist/index.js');
   const old = await ((await import(file)) as { connect: typeof connect }).connect({ endpoints: follower });
   t.teardown(() => old.close());

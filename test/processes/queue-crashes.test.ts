@@ -1,4 +1,4 @@
-/** Workers that die, freeze or lose their connection. Workers use a follower. */
+/** Workers that crash, freeze or lose their connection. The workers connect to a follower. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import path from 'node:path';
@@ -31,9 +31,9 @@ function startWorker(t: Test, ttlMs: number, queues: readonly string[], started:
   return child;
 }
 
-t.test('a worker that was killed gets no jobs while its lease runs out', async (t) => {
+t.test('a killed worker is dispatched no jobs while its lease has not yet expired', async (t) => {
   const child = startWorker(t, 3_600_000, ['killed']);
-  // Its first job shows that it polls.
+  // Once its first job is done, the worker is known to be polling.
   const queue = kv.queue('killed');
   await queue.result((await queue.add(0)).id);
   child.kill('SIGKILL');
@@ -69,7 +69,7 @@ t.test(
   },
 );
 
-t.test('only the job that crashes the process fails, also beside jobs of another queue', async (t) => {
+t.test('only the job that crashes the process fails, even alongside jobs of another queue', async (t) => {
   const [pictures, mails] = [
     kv.queue('pictures', { keepMs: 600_000 }),
     kv.queue('mails', { keepMs: 600_000 }),

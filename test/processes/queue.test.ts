@@ -1,4 +1,4 @@
-/** Jobs are never lost, and each is finished once, whoever dies meanwhile. */
+/** Jobs are never lost, and each is finished once, even if workers or replicas crash. */
 import { once } from 'node:events';
 import { connect, type Job, op } from '@kvd/client';
 import t from 'tap';
@@ -10,53 +10,56 @@ const JOBS = 80;
 
 t.setTimeout(280_000);
 
-t.test('each job is finished once while workers are killed and paused, and leaders die', async (t) => {
-  const { random, cluster, kv, run } = await startStage(t);
-  const queue = kv.queue('orders');
-  const start = async (): Promise<ClientProgram> => {
-    const child = run('worker.mjs', 'orders', String(TTL_MS));
-    await once(child.stdout, 'data');
-    return child;
-  };
-  const done = await kv.mirror({ prefix: 'done/' });
-  const untilDone = async (count: number): Promise<void> => {
-    const changes = done.changes();
-    while (done.size < count) await changes.next();
-    await changes.return?.();
-  };
-  const [killed, paused, alive] = await Promise.all([start(), start(), start()]);
-  const add = (index: number) =>
-    queue.add(
-      { takesMs: Math.floor(random() * 40) },
-      // On a busy machine, workers that live lose their short leases, too. Each time costs an attempt.
-      { id: `order-${index}`, delayMs: random() < 0.2 ? 300 : 0, attempts: 1_000, backoffMs: 1 },
-    );
-  await Promise.all(Array.from({ length: JOBS / 2 }, (_, index) => add(index)));
-  await untilDone(5);
-  killed?.kill('SIGKILL');
-  paused?.kill('SIGSTOP');
-  const leader = await cluster.leader();
-  await cluster.kill(leader);
-  await Promise.all(Array.from({ length: JOBS / 2 }, (_, index) => add(JOBS / 2 + index)));
-  await untilDone(JOBS - 10);
-  paused?.kill('SIGCONT');
-  await cluster.restart(leader);
-  await untilDone(JOBS);
-  for (const child of [paused, alive]) {
-    child?.stdin?.end();
-    if (child && child.exitCode === null) await once(child, 'exit');
-  }
-  await done.sync();
-  t.equal(done.size, JOBS);
-  for (const { key, text } of [...done.entries()].map((entry) => ({ key: entry.key, text: entry.text() })))
-    t.equal(text, '1', `${key} is finished once`);
-  t.same(await queue.status(), { waiting: 0, delayed: 0, running: 0, failed: 0 });
-  const left: string[] = [];
-  for await (const { key } of kv.scan({ prefix: 'kvd/queue/orders/' })) left.push(key);
-  t.same(left, [], 'nothing is left behind');
-});
+t.test(
+  'each job is finished once while workers are killed and paused, and the leader is killed',
+  async (t) => {
+    const { random, cluster, kv, run } = await startStage(t);
+    const queue = kv.queue('orders');
+    const start = async (): Promise<ClientProgram> => {
+      const child = run('worker.mjs', 'orders', String(TTL_MS));
+      await once(child.stdout, 'data');
+      return child;
+    };
+    const done = await kv.mirror({ prefix: 'done/' });
+    const untilDone = async (count: number): Promise<void> => {
+      const changes = done.changes();
+      while (done.size < count) await changes.next();
+      await changes.return?.();
+    };
+    const [killed, paused, alive] = await Promise.all([start(), start(), start()]);
+    const add = (index: number) =>
+      queue.add(
+        { takesMs: Math.floor(random() * 40) },
+        // On a busy machine, healthy workers also lose their short leases. Each loss costs an attempt.
+        { id: `order-${index}`, delayMs: random() < 0.2 ? 300 : 0, attempts: 1_000, backoffMs: 1 },
+      );
+    await Promise.all(Array.from({ length: JOBS / 2 }, (_, index) => add(index)));
+    await untilDone(5);
+    killed?.kill('SIGKILL');
+    paused?.kill('SIGSTOP');
+    const leader = await cluster.leader();
+    await cluster.kill(leader);
+    await Promise.all(Array.from({ length: JOBS / 2 }, (_, index) => add(JOBS / 2 + index)));
+    await untilDone(JOBS - 10);
+    paused?.kill('SIGCONT');
+    await cluster.restart(leader);
+    await untilDone(JOBS);
+    for (const child of [paused, alive]) {
+      child?.stdin?.end();
+      if (child && child.exitCode === null) await once(child, 'exit');
+    }
+    await done.sync();
+    t.equal(done.size, JOBS);
+    for (const { key, text } of [...done.entries()].map((entry) => ({ key: entry.key, text: entry.text() })))
+      t.equal(text, '1', `${key} is finished once`);
+    t.same(await queue.status(), { waiting: 0, delayed: 0, running: 0, failed: 0 });
+    const left: string[] = [];
+    for await (const { key } of kv.scan({ prefix: 'kvd/queue/orders/' })) left.push(key);
+    t.same(left, [], 'nothing is left behind');
+  },
+);
 
-t.test('the life of a job', async (t) => {
+t.test('job lifecycle: add, finish, fail, retry, drop, and requeue when the worker closes', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const kv = await connect({ endpoints: cluster.address(1) });
@@ -121,7 +124,7 @@ t.test('the life of a job', async (t) => {
   t.throws(() => kv.queue(''), { code: 'KVD_BAD_REQUEST' });
 });
 
-t.test('large jobs, and handlers that throw anything', async (t) => {
+t.test('jobs can be large, and handlers can throw values that are not errors', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const kv = await connect({ endpoints: cluster.address(1) });
@@ -147,13 +150,13 @@ t.test('large jobs, and handlers that throw anything', async (t) => {
   t.throws(() => queue.work(() => {}, { ttlMs: 99 }), { code: 'KVD_BAD_REQUEST', message: /ttlMs/ });
 });
 
-t.test('a job goes back to its queue though another has its place', async (t) => {
+t.test('a job is requeued even if another job has taken its position', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const kv = await connect({ endpoints: cluster.address(1) });
   t.teardown(() => kv.close());
   const queue = kv.queue<string>('q');
-  // As `kvctl load` puts them: one has failed, the worker of the other is gone.
+  // Write the keys as `kvctl load` would: one job has failed, and the other job's worker is gone.
   const record = (data: string): string => JSON.stringify({ data, attempts: 3, backoffMs: 0 });
   for (const id of ['failed', 'running']) await kv.put(`kvd/queue/q/job/${id}`, record(id));
   await kv.put('kvd/queue/q/failed/failed', '{"error":"","failedMs":1,"place":2}');
@@ -196,7 +199,7 @@ t.test('kvctl queue', async (t) => {
     ]);
     return { code, lines: stdout.startsWith('{') ? jsonLines({ stdout }) : stdout };
   };
-  // Longer than numbers of JavaScript are, and in two lines.
+  // The numbers exceed JavaScript's precision and range, and the JSON spans two lines.
   const data = '{"to": 1234567890123456789,\n"most":1e400}';
   const add = ['add', 'mails', data, '--id', 'a', '--attempts', '1', '--backoff', '0'];
   t.match(await kvctl(...add), { code: 0, lines: [{ id: 'a', added: true }] });
@@ -298,7 +301,7 @@ t.test('kvctl queue', async (t) => {
   t.match(await queue.schedules(), [daily], 'a wrong line replaces nothing');
 });
 
-t.test('keys that were written by hand end no worker', async (t) => {
+t.test('malformed, manually written queue keys do not stop a worker', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const kv = await connect({ endpoints: cluster.address(1) });
@@ -311,13 +314,13 @@ t.test('keys that were written by hand end no worker', async (t) => {
   worker.signal.addEventListener('abort', () => t.fail(String(worker.signal.reason)));
   await queue.add(1);
   await cluster.waitFor('the job', async () => (done.length === 1 ? true : undefined));
-  // Everybody looks at what is running.
+  // Every worker inspects the running jobs.
   await queue.work(({ data }) => done.push(data)).close();
   await queue.add(2);
   await cluster.waitFor('the next job', async () => (done.length === 2 ? true : undefined));
 });
 
-t.test('what users expect of jobs', async (t) => {
+t.test('standard job queue features', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const kv = await connect({ endpoints: cluster.address(1) });
@@ -325,19 +328,22 @@ t.test('what users expect of jobs', async (t) => {
   const queue = kv.queue<unknown>('q');
   const begun: string[] = [];
 
-  await t.test('the highest priority first, then the order in which they were added', async (t) => {
-    for (const [id, priority] of Object.entries({ a: 0, b: 5, c: 0, d: -5, e: 5 }))
-      await queue.add(id, { id, priority });
-    const states: string[] = [];
-    for await (const { id } of queue.jobs({ state: 'waiting' })) states.push(id);
-    t.same(states, ['b', 'e', 'a', 'c', 'd']);
-    const worker = queue.work(({ id }) => void begun.push(id));
-    await queue.result('d');
-    await worker.close();
-    t.same(begun, ['b', 'e', 'a', 'c', 'd']);
-  });
+  await t.test(
+    'jobs run by priority, highest first, then in the order in which they were added',
+    async (t) => {
+      for (const [id, priority] of Object.entries({ a: 0, b: 5, c: 0, d: -5, e: 5 }))
+        await queue.add(id, { id, priority });
+      const states: string[] = [];
+      for await (const { id } of queue.jobs({ state: 'waiting' })) states.push(id);
+      t.same(states, ['b', 'e', 'a', 'c', 'd']);
+      const worker = queue.work(({ id }) => void begun.push(id));
+      await queue.result('d');
+      await worker.close();
+      t.same(begun, ['b', 'e', 'a', 'c', 'd']);
+    },
+  );
 
-  await t.test('an id stays taken, and a step is done once', async (t) => {
+  await t.test("a kept job's id cannot be reused, and a step runs only once across attempts", async (t) => {
     let charged = 0;
     const worker = queue.work(async (job) => {
       const receipt = await job.step('charge', () => ({ number: ++charged }));
@@ -358,7 +364,7 @@ t.test('what users expect of jobs', async (t) => {
     await worker.close();
   });
 
-  await t.test('a job that runs hears that it is cancelled, and cannot finish', async (t) => {
+  await t.test("a running job's signal is aborted when it is canceled, and it cannot finish", async (t) => {
     await queue.add(1, { id: 'long' });
     const outcome = new Promise((resolve) => {
       const worker = queue.work(async (job) => {
@@ -376,7 +382,7 @@ t.test('what users expect of jobs', async (t) => {
   });
 
   await t.test(
-    'a handler that never returns holds its job for its time only, and the failure is heard',
+    'a handler that never returns fails after the attempt timeout, and failures go to onFailed or a process warning',
     async (t) => {
       const failure = new Promise((resolve) => {
         const worker = queue.work(() => new Promise(() => undefined), {
@@ -399,7 +405,7 @@ t.test('what users expect of jobs', async (t) => {
     },
   );
 
-  await t.test('pause, resume and a limit for all workers', async (t) => {
+  await t.test('pause, resume and a rate limit apply to all workers', async (t) => {
     const times: number[] = [];
     const work = () => queue.work(() => void times.push(performance.now()), { concurrency: 5 });
     const workers = [work(), work()];
@@ -443,19 +449,22 @@ t.test('what users expect of jobs', async (t) => {
     t.equal((await queue.schedules()).length, 1, 'it is not there');
   });
 
-  await t.test('what other libraries write is refused with a word on the right form', async (t) => {
-    const form = { code: 'KVD_BAD_REQUEST', message: /kv\.queue\('mail'\)\.add\(\{ … \}\)/ };
-    await t.rejects(queue.add('mail', { to: 'ann' } as object), form);
-    await t.rejects(queue.add({ to: 'ann' }, { delay: 5 } as object), {
-      message: /no option 'delay'.*delayMs/,
-    });
-  });
+  await t.test(
+    'calls in the style of other queue libraries are rejected with a hint at the correct form',
+    async (t) => {
+      const form = { code: 'KVD_BAD_REQUEST', message: /kv\.queue\('mail'\)\.add\(\{ … \}\)/ };
+      await t.rejects(queue.add('mail', { to: 'ann' } as object), form);
+      await t.rejects(queue.add({ to: 'ann' }, { delay: 5 } as object), {
+        message: /no option 'delay'.*delayMs/,
+      });
+    },
+  );
 });
 
-t.test('programs without the client add jobs and do them over HTTP', async (t) => {
+t.test('programs without the client add and process jobs over HTTP', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
-  // A follower passes it on.
+  // Send the requests to a follower, which forwards them to the leader.
   const leader = await cluster.leader();
   const url = `http://${cluster.address((leader % 3) + 1)}/v1`;
   const ask = async (method: string, path: string, body?: string) => {

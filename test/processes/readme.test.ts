@@ -1,7 +1,7 @@
 /**
- * Runs the commands of README.md as written, in a copy of this repository, so that they meet no other
- * cluster. Two things differ: the ports, and the timeout of kvctl, which is longer for a busy machine.
- * package.test.ts runs the program.
+ * Runs the commands of README.md as written, in a copy of this repository, so that they do not interfere with another
+ * cluster. Two things differ: the ports, and the timeout of kvctl, which is longer to allow for a busy machine.
+ * package.test.ts runs the README's example program.
  */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -13,7 +13,7 @@ import { createInterface } from 'node:readline';
 import { test } from 'tap';
 import { root } from '../support/cluster.js';
 
-/** What the set-up reads. */
+/** The input files of the setup script. */
 const { inputs } = (await import(path.join(root, 'scripts/setup.mjs'))) as {
   readonly inputs: readonly string[];
 };
@@ -66,7 +66,7 @@ test('the commands of the README work as written', { timeout: 240_000 }, async (
   t.equal(await cluster.stop(), 0, 'npm start ends cleanly');
 });
 
-test('every command that this test knows by its text is still in the README', async (t) => {
+test('every command that this test refers to is still in the README', async (t) => {
   const commands = blocks('sh').join('\n').split('\n');
   for (const command of [...Object.keys(NOT_RUN), ...Object.keys(SHOWN)])
     t.ok(commands.includes(command), command);
@@ -115,10 +115,10 @@ function blocks(language: string): string[] {
   );
 }
 
-/** Copies the repository with all that is installed and built, so that nothing has to be made again. */
+/** Copies the repository with its installed packages and build output, so that nothing has to be rebuilt. */
 function copyRepository(): string {
   const copy = mkdtempSync(path.join(tmpdir(), 'kvd-readme-'));
-  // cp -p keeps the times of files, from which the set-up knows that everything is built.
+  // cp -p preserves modification times, which the setup script uses to see that everything is built.
   execFileSync('cp', ['-Rp', ...inputs, 'scripts', copy], { cwd: root });
   mkdirSync(path.join(copy, 'data'));
   execFileSync('cp', ['-Rp', 'sample.jsonl', 'scripts', path.join(copy, 'data')], {
@@ -147,7 +147,7 @@ async function run(
   return { code, output: code === 0 ? output : `${output}${errors}` };
 }
 
-/** The first of `count` free ports in a row. */
+/** The first of `count` consecutive free ports. */
 async function freeRange(count: number): Promise<number> {
   for (let base = 21_000 + (process.pid % 500) * 10; base < 60_000; base += count) {
     const taken = await Promise.all(Array.from({ length: count }, (_, index) => isTaken(base + index)));

@@ -1,7 +1,7 @@
 /**
- * A real cluster loses the disks of a majority under load, and `kvctl recover` makes a new cluster of the
- * rest. The clients note every acknowledged write. One that is missing afterwards must be among those that
- * the plan warned of.
+ * A real cluster loses the disks of a majority under load, and `kvctl recover` builds a new cluster from the remaining
+ * directories. The clients record every acknowledged write. Any that is missing afterwards must be among those that the
+ * plan warned of.
  */
 import { connect, type KvdClient, KvdError } from '@kvd/client';
 import { spawn } from 'node:child_process';
@@ -18,8 +18,8 @@ import { letRun } from '../support/writers.js';
 const ROUNDS = 2;
 const WRITERS = 6;
 /**
- * Writes to acknowledge while the replicas that will survive are paused. A few of them may still have reached
- * these.
+ * The number of writes to acknowledge while the replicas that will survive are paused. A few of these writes may still
+ * have reached those replicas.
  */
 const WRITES_WITHOUT_SURVIVORS = 40;
 
@@ -44,7 +44,7 @@ interface Plan {
   readonly recovered: { readonly revision: number; readonly slot: number; readonly contentHash: string };
 }
 
-/** Clients that put new keys, each once, and note the outcomes. */
+/** Clients that put new keys, each once, and record the outcomes. */
 class NotingWriters {
   /** Revision of each acknowledged put, by key. */
   readonly acknowledged = new Map<string, number>();
@@ -58,7 +58,7 @@ class NotingWriters {
     this.loops = Array.from({ length: WRITERS }, (_, writer) => this.write(writer));
   }
 
-  /** Also ends the puts under way, because no replica is left to answer them. */
+  /** Also aborts the puts in flight, because no replica is left to respond to them. */
   async stop(): Promise<void> {
     this.stopping = true;
     await Promise.all(this.clients.map((kv) => kv.close()));
@@ -155,7 +155,7 @@ async function loseMajority(t: Test, random: () => number, round: number, isCutO
   await cluster.close();
 }
 
-test('when two of five replicas lose their disks, nothing is lost, and the plan says so', async (t) => {
+test('when two of five replicas lose their disks, nothing is lost, and the plan reports that', async (t) => {
   const seed = testSeed();
   t.comment(`KVD_TEST_SEED=${seed}`);
   const random = seededRandom(seed);
@@ -190,7 +190,7 @@ test('when two of five replicas lose their disks, nothing is lost, and the plan 
   t.match(people.stdout, 'Nothing that was acknowledged can be lost.');
 });
 
-test('after a bit flips in the only state that is left, the rest is recovered and lost keys are named', async (t) => {
+test('after a bit flip in the only remaining state, the intact keys are recovered and the lost keys are listed', async (t) => {
   const cluster = await startCluster({ replicas: 1, flags: ['--snapshot-slots', '10'] });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
@@ -203,7 +203,7 @@ test('after a bit flips in the only state that is left, the rest is recovered an
     'a cut',
     async () => (await cluster.statuses()).some((s) => s.cutThrough > 0) || undefined,
   );
-  // A stop flushes the state. When LevelDB is opened again, it moves the latest writes to a table.
+  // A clean stop flushes the state. When LevelDB is reopened, it moves the latest writes to a table file.
   await cluster.stop(1);
   await cluster.start(1);
   await cluster.waitReady();
@@ -237,7 +237,7 @@ test('after a bit flips in the only state that is left, the rest is recovered an
   t.equal(there.size, truth.size - missing.length);
 });
 
-test('recover refuses the directory of a running replica, which goes on', async (t) => {
+test('recover rejects the directory of a running replica, and the replica keeps working', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const plan = await runProgram(kvctlBin, ['recover', 'plan', cluster.dataDir(1)]);
@@ -356,7 +356,7 @@ function keysOf(plan: Plan, kept: boolean): string[] {
     .flatMap(({ commands }) => commands.flatMap(({ keys }) => keys.map(({ key = '' }) => key)));
 }
 
-/** Flips a bit in the middle of `word`, in the first table that has it. */
+/** Flips a bit in the middle of `word`, in the first table file that contains it. */
 function flipBit(place: string, word: string): void {
   for (const name of readdirSync(place).filter((each) => each.endsWith('.ldb'))) {
     const content = readFileSync(path.join(place, name));
@@ -369,7 +369,7 @@ function flipBit(place: string, word: string): void {
   throw new Error(`no table has ${word}`);
 }
 
-/** Hash of all names, contents and times below a directory. */
+/** Hash of all names, contents and timestamps below a directory. */
 function fingerprint(directory: string): string {
   const hash = createHash('sha256');
   const visit = (place: string): void => {

@@ -1,6 +1,7 @@
 /**
- * A replicated object is the same in every process at every index, and does each command once, while its processes are
- * killed, and paused for so long that the log which they missed is trimmed. KVD_TEST_SEED=… repeats the faults.
+ * A replicated object has the same state in every process at every index, and applies each command once, while its
+ * processes are killed, or paused until the log entries that they missed are trimmed. KVD_TEST_SEED=… reproduces the
+ * faults.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -25,11 +26,11 @@ interface Told {
 
 const counted = { version: 1, initial, apply };
 
-/** What the processes have told. */
+/** Collects the events that the processes report, and checks that their states agree. */
 class Judge {
-  /** By index of the object. */
+  /** State hashes, by the object's log index. */
   private readonly hashes = new Map<number, string>();
-  /** By name and number of the command. */
+  /** Results, by process name and command number. */
   readonly answers = new Map<string, number>();
   readonly last = new Map<string, number>();
   readonly events: string[] = [];
@@ -65,7 +66,7 @@ function start(t: Test, cluster: TestCluster, judge: Judge, name: string, versio
   return child;
 }
 
-t.test('every process has the same state at the same index, and does each command once', async (t) => {
+t.test('every process has the same state at the same index, and applies each command once', async (t) => {
   const seed = testSeed();
   t.comment(`KVD_TEST_SEED=${seed}`);
   const random = seededRandom(seed);
@@ -76,7 +77,7 @@ t.test('every process has the same state at the same index, and does each comman
   const children = new Map(names.map((name) => [name, start(t, cluster, judge, name)]));
   const kv = await cluster.connect();
   t.teardown(() => kv.close());
-  /** Waits until every process has had more answers. */
+  /** Waits until every process has received more results. */
   const untilAllGoOn = async (): Promise<void> => {
     const before = new Map(judge.last);
     await cluster.waitFor('answers for everybody', () =>
@@ -85,7 +86,7 @@ t.test('every process has the same state at the same index, and does each comman
   };
   await untilAllGoOn();
 
-  // One sleeps, and its connection dies. Meanwhile the others do so much that the log is trimmed.
+  // Pause one process and break its connection. Meanwhile the others submit enough commands for the log to be trimmed.
   const sleeper = names[Math.floor(random() * names.length)] ?? '';
   children.get(sleeper)?.kill('SIGSTOP');
   const leader = await cluster.leader();
@@ -133,7 +134,7 @@ t.test('every process has the same state at the same index, and does each comman
   );
 });
 
-t.test('a higher version counts from one place on, when all processes know it', async (t) => {
+t.test('a higher version takes effect at one log position, once all processes support it', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const judge = new Judge(t);
@@ -146,7 +147,7 @@ t.test('a higher version counts from one place on, when all processes know it', 
   const copy = await kv.replicate('counted', { ...counted, version: 3 });
   await copy.sync();
   t.match(copy, { version: 1, state: { newer: 0 } }, 'ann knows only version 1');
-  // Ann's process sleeps while the others raise the version, and finds out when it wakes up.
+  // Ann's process is paused while the others raise the version, and detects the change when it resumes.
   ann.kill('SIGSTOP');
   await cluster.waitFor('version 2', () => (copy.version === 2 ? true : undefined));
   ann.kill('SIGCONT');
@@ -159,7 +160,7 @@ t.test('a higher version counts from one place on, when all processes know it', 
   t.same(copy.state.wrong, []);
 });
 
-/** Two copies in one process, of two clients. */
+/** Two copies of an object in one process, on two clients. */
 async function pair<State extends object, Command, Result>(
   clients: readonly KvdClient[],
   name: string,
@@ -170,7 +171,7 @@ async function pair<State extends object, Command, Result>(
   return [a, b] as const;
 }
 
-t.test('states, answers and refusals', async (t) => {
+t.test('states, results and rejected commands of a replicated object', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const clients = await Promise.all(
@@ -257,7 +258,7 @@ t.test('states, answers and refusals', async (t) => {
   ]);
 });
 
-t.test('keys that are restored to a time bring back the object of that time', async (t) => {
+t.test("restoring an object's keys to an earlier revision restores its state at that revision", async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
@@ -286,54 +287,60 @@ t.test('keys that are restored to a time bring back the object of that time', as
   t.equal(await restored.do(5), 4);
 });
 
-t.test('a caller with a wrong clock, and one that is cut off', async (t) => {
-  const cluster = await startCluster({ replicas: 1 });
-  t.teardown(() => cluster.close());
-  const kv = await cluster.connect();
-  t.teardown(() => kv.close());
-  const aheadMs = 24 * 3_600_000;
-  const clock = Date.now;
-  t.teardown(() => (Date.now = clock));
-  Date.now = () => clock() + aheadMs;
-  const copy = await kv.replicate<object, null, number>('clock', {
-    version: 1,
-    initial: () => ({}),
-    apply: (_state, _command, { wallMs }) => wallMs,
-  });
-  const wrongByMs = Math.abs((await copy.do(null)) - clock());
-  t.ok(wrongByMs < aheadMs / 2, 'the time is that of the cluster');
+t.test(
+  "commands get the cluster's time despite a wrong client clock, and fail as not done on a disconnected client",
+  async (t) => {
+    const cluster = await startCluster({ replicas: 1 });
+    t.teardown(() => cluster.close());
+    const kv = await cluster.connect();
+    t.teardown(() => kv.close());
+    const aheadMs = 24 * 3_600_000;
+    const clock = Date.now;
+    t.teardown(() => (Date.now = clock));
+    Date.now = () => clock() + aheadMs;
+    const copy = await kv.replicate<object, null, number>('clock', {
+      version: 1,
+      initial: () => ({}),
+      apply: (_state, _command, { wallMs }) => wallMs,
+    });
+    const wrongByMs = Math.abs((await copy.do(null)) - clock());
+    t.ok(wrongByMs < aheadMs / 2, 'the time is that of the cluster');
 
-  await cluster.kill(1);
-  await t.rejects(kv.get('x', { timeoutMs: 100 }), 'the client knows that it is cut off');
-  const refusal = { code: 'KVD_UNAVAILABLE', outcome: 'not-done' };
-  await t.rejects(copy.do(null, { timeoutMs: 100 }), refusal, 'what was never sent was not done');
-});
+    await cluster.kill(1);
+    await t.rejects(kv.get('x', { timeoutMs: 100 }), 'the client knows that it is cut off');
+    const refusal = { code: 'KVD_UNAVAILABLE', outcome: 'not-done' };
+    await t.rejects(copy.do(null, { timeoutMs: 100 }), refusal, 'what was never sent was not done');
+  },
+);
 
-t.test('a token needs the rights to the prefixes alone', async (t) => {
-  const cluster = await startCluster({ replicas: 1 });
-  t.teardown(() => cluster.close());
-  const kvctl = async (...words: string[]): Promise<string> => {
-    const { stdout } = await runProgram(kvctlBin, [...words, '-o', 'json', '-e', cluster.address(1)]);
-    return (JSON.parse(stdout) as { token: string }).token;
-  };
-  const prefixes = ['group', 'semaphore', 'lock', 'object'].map((kind) => `kvd/${kind}/mine/`);
-  const token = await kvctl('token', 'create', 'app', ...prefixes.flatMap((each) => ['--write', each]));
-  await kvctl('auth', 'enable');
-  const kv = await connect({ endpoints: cluster.address(1), token });
-  t.teardown(() => kv.close());
-  const me = await kv.group('mine').join();
-  t.equal((await kv.group('mine').members())[0]?.id, me.id);
-  const permits = await Promise.all([1, 2].map(() => kv.semaphore('mine', 2).acquire()));
-  const waiting = kv.semaphore('mine', 2).acquire();
-  await permits[0]?.release();
-  await waiting;
-  await (await kv.lock.acquire('mine', { shared: true })).release();
-  const object = await kv.replicate('mine', counted);
-  t.equal(await object.do({ by: 'app', n: 1 }), 1);
-  await object.sync();
-  const refusal = { code: 'KVD_FORBIDDEN' };
-  await t.rejects(kv.group('other').join(), refusal);
-  await t.rejects(kv.semaphore('other', 2).acquire(), refusal);
-  await t.rejects(kv.lock.acquire('other', { shared: true }), refusal);
-  await t.rejects(kv.replicate('other', counted), refusal);
-});
+t.test(
+  'groups, semaphores, locks and replicated objects need permissions only for their own prefixes',
+  async (t) => {
+    const cluster = await startCluster({ replicas: 1 });
+    t.teardown(() => cluster.close());
+    const kvctl = async (...words: string[]): Promise<string> => {
+      const { stdout } = await runProgram(kvctlBin, [...words, '-o', 'json', '-e', cluster.address(1)]);
+      return (JSON.parse(stdout) as { token: string }).token;
+    };
+    const prefixes = ['group', 'semaphore', 'lock', 'object'].map((kind) => `kvd/${kind}/mine/`);
+    const token = await kvctl('token', 'create', 'app', ...prefixes.flatMap((each) => ['--write', each]));
+    await kvctl('auth', 'enable');
+    const kv = await connect({ endpoints: cluster.address(1), token });
+    t.teardown(() => kv.close());
+    const me = await kv.group('mine').join();
+    t.equal((await kv.group('mine').members())[0]?.id, me.id);
+    const permits = await Promise.all([1, 2].map(() => kv.semaphore('mine', 2).acquire()));
+    const waiting = kv.semaphore('mine', 2).acquire();
+    await permits[0]?.release();
+    await waiting;
+    await (await kv.lock.acquire('mine', { shared: true })).release();
+    const object = await kv.replicate('mine', counted);
+    t.equal(await object.do({ by: 'app', n: 1 }), 1);
+    await object.sync();
+    const refusal = { code: 'KVD_FORBIDDEN' };
+    await t.rejects(kv.group('other').join(), refusal);
+    await t.rejects(kv.semaphore('other', 2).acquire(), refusal);
+    await t.rejects(kv.lock.acquire('other', { shared: true }), refusal);
+    await t.rejects(kv.replicate('other', counted), refusal);
+  },
+);

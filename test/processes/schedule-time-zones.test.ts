@@ -1,4 +1,4 @@
-/** Replicas whose runtimes know different time zones. */
+/** Schedules on replicas whose runtimes have different time zone databases. */
 import { rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import t from 'tap';
@@ -7,7 +7,7 @@ import { root, startCluster } from '../support/cluster.js';
 t.setTimeout(200_000);
 
 t.test(
-  'a schedule waits under a leader that does not know its zone, and continues under the next',
+  'a schedule waits under a leader that does not support its time zone, and resumes under the next leader',
   async (t) => {
     const marker = path.join(t.testdir(), 'old-zones');
     writeFileSync(marker, '');
@@ -22,7 +22,7 @@ t.test(
     const queue = kv.queue('q');
     await until('the cluster version', () => queue.resume().then(() => true));
 
-    // More schedules than one command of the leader takes, all due, as an earlier leader would have left them.
+    // More schedules than fit into one of the leader's commands, all due, as an earlier leader would have left them.
     const dueMs = Date.now() - 1_000;
     const record = JSON.stringify({ cron: '0 7 1 1 *', timeZone: 'Europe/Kyiv', nextMs: dueMs });
     const ids = Array.from({ length: 300 }, (_, index) => `kyiv-${index}`);

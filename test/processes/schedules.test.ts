@@ -81,7 +81,7 @@ for (const [name, declare] of Object.entries(APIS))
     await until('the next run', nextMs);
     t.equal(new Date(await nextMs()).getUTCMinutes() % 15, 5);
 
-    // This is what a leader of 0.4.0 leaves behind if it does not know the zone.
+    // This is the state that a 0.4.0 leader leaves behind if it does not support the time zone.
     const line = { cron: '0 7 1 1 *', timeZone: 'BST' };
     await kv.put(`kvd/queue/${name}/said/s`, JSON.stringify(line));
     await kv.put(`kvd/queue/${name}/schedule/s`, JSON.stringify({ ...line, nextMs: null }));

@@ -8,7 +8,7 @@ import { type Test, test } from 'tap';
 import { jsonLines, kvctlBin, localClusterDirectory, root, runProgram } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 
-/** Runs a script as a user types it. Returns what it prints. */
+/** Runs a shell script as a user would type it. Returns its stdout. */
 async function run(t: Test, script: string, cwd: string): Promise<string> {
   const child = spawn('sh', ['-exc', script], { cwd, stdio: ['ignore', 'pipe', 'pipe'] });
   let [output, errors] = ['', ''];
@@ -19,7 +19,7 @@ async function run(t: Test, script: string, cwd: string): Promise<string> {
   return output;
 }
 
-/** Starts a replica, and resolves when it takes requests. */
+/** Starts a replica, and resolves when it accepts requests. */
 async function startReplica(t: Test, command: string, cwd: string): Promise<void> {
   const child: ChildProcess = spawn('sh', ['-c', `exec ${command}`], {
     cwd,
@@ -76,7 +76,7 @@ ${kvctl} --tls-cert tls/app.pem --tls-key tls/app.key auth status
   t.match(shown, /this token is app/);
 });
 
-/** If a stranger is let in, no connection stays that would keep this process alive. */
+/** Connects and closes at once, so that a wrongly admitted unauthenticated client does not keep this process alive. */
 async function connectOnce(endpoints: string, ca: string): Promise<void> {
   await (await connect({ endpoints, tls: { ca } })).close();
 }

@@ -1,4 +1,7 @@
-/** Real replicas with certificates: moved to TLS and back under load, renewed while they run, and refused. */
+/**
+ * TLS on real replicas: migration to TLS and back under load, certificate renewal without a restart, and rejection of
+ * invalid certificates.
+ */
 import { readFileSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
 import https from 'node:https';
@@ -18,7 +21,7 @@ interface Answer {
   readonly body: string;
 }
 
-/** Sends a GET request, by TLS unless `tls` is null. Null: there was no answer. */
+/** Sends a GET request, over TLS unless `tls` is null. Resolves to null if there was no response. */
 function get(address: string, target: string, tls: TlsOptions | null): Promise<Answer | null> {
   return new Promise((resolve) => {
     const dial = tls === null ? null : tlsFor({ endpoints: address, tls });
@@ -35,7 +38,7 @@ function get(address: string, target: string, tls: TlsOptions | null): Promise<A
   });
 }
 
-/** What a replica says in /v1/status; empty when it does not answer. */
+/** A replica's /v1/status, or an empty object if it does not respond. */
 async function statusOf(address: string, tls: TlsOptions | null): Promise<Record<string, unknown>> {
   const answer = await get(address, '/v1/status', tls);
   return answer?.status === 200 ? (JSON.parse(answer.body) as Record<string, unknown>) : {};
@@ -54,7 +57,7 @@ async function untilJoined(cluster: TestCluster, id: number, tls: TlsOptions | n
   await cluster.waitFor(`replica ${id} to be with the others`, isJoined, JOIN_MS);
 }
 
-/** Adds 1 to a key again and again, and notes every error. */
+/** Increments a key in a loop, and records every error. */
 class Load {
   private done = 0;
   private readonly errors: unknown[] = [];
@@ -65,7 +68,7 @@ class Load {
     this.workers = Array.from({ length: 4 }, () => this.work());
   }
 
-  /** Ends the load and its client. Returns how often it added 1. */
+  /** Stops the load and closes its client. Returns the number of increments. */
   async end(t: Test, what: string): Promise<number> {
     this.isEnding = true;
     await Promise.all(this.workers);
@@ -89,7 +92,7 @@ class Load {
   }
 }
 
-test('a cluster of five moves to TLS and tokens and back under load, and no client sees an error', async (t) => {
+test('a cluster of five migrates to TLS and tokens and back under load, and no client sees an error', async (t) => {
   const authority = new TestAuthority(path.join(t.testdir({}), 'tls'));
   const own = [1, 2, 3, 4, 5].map((id) =>
     tlsFlags(authority, authority.issue({ name: `db${id}`, hosts: HOSTS })),
@@ -104,7 +107,7 @@ test('a cluster of five moves to TLS and tokens and back under load, and no clie
   const { endpoints } = cluster;
   const plainClient = () => connect({ endpoints, timeoutMs: TIMEOUT_MS });
   const tlsClient = (token = '') => connect({ endpoints, timeoutMs: TIMEOUT_MS, tls, token });
-  /** Restarts one replica after the other. */
+  /** Performs a rolling restart. */
   const roll = async (next: readonly string[] | null, by: TlsOptions | null): Promise<void> => {
     mode = next;
     for (const id of cluster.ids) {
@@ -160,7 +163,7 @@ test('a cluster of five moves to TLS and tokens and back under load, and no clie
   await t.rejects(connect({ endpoints, timeoutMs: 5_000, tls }), { message: /speaks no TLS/ });
 });
 
-test('who shows a bad certificate is told why, and new files count without a restart', async (t) => {
+test('an invalid certificate is rejected with the reason, and renewed certificate files take effect without a restart', async (t) => {
   const directory = t.testdir({});
   const authority = new TestAuthority(path.join(directory, 'tls'));
   const foreign = new TestAuthority(path.join(directory, 'foreign'));
@@ -181,7 +184,7 @@ test('who shows a bad certificate is told why, and new files count without a res
     );
     t.match(cluster.log(id), words);
   };
-  // A client's certificate does not make a replica.
+  // A client certificate is not valid for a replica.
   await cluster.stop(3);
   authority.issue({ name: 'db3' });
   await cluster.start(3);
@@ -206,10 +209,10 @@ test('who shows a bad certificate is told why, and new files count without a res
     const text = readFileSync(path.join(root, 'docs/deploy', file), 'utf8');
     const names = [...text.matchAll(/\b(?:kvd|process|nodejs)_\w+/g)].map(([name]) => name);
     t.ok(names.length > 5);
-    // Those of `kvctl archive run` come from there.
+    // The archive metrics are exported by `kvctl archive run`, not by replicas.
     const own = names.filter((name) => !name.startsWith('kvd_archive_'));
     for (const name of new Set(own)) {
-      // Those by token have a value only while one asks.
+      // Per-token metrics have a value only while a token is sending requests.
       const line = name.startsWith('kvd_token_') ? `^# TYPE ${name} ` : `^${name}\\{`;
       t.match(metrics, new RegExp(line, 'm'), `${file}: ${name}`);
     }

@@ -1,4 +1,4 @@
-/** Tokens and rights on a cluster of real processes, one of them a witness: over the client, HTTP and kvctl. */
+/** Tokens and permissions on a cluster of real processes, one of them a witness, through the client, HTTP and kvctl. */
 import { on } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -58,85 +58,88 @@ function logged(event: string, fields: Readonly<Record<string, unknown>>): Promi
   );
 }
 
-t.test('tokens are made first, and then they count', async (t) => {
-  const ann = await secretOf([
-    'token',
-    'create',
-    'ann',
-    '--read',
-    'd/',
-    '--read',
-    'b/',
-    '--write',
-    'a/',
-    '--ttl',
-    '1d',
-  ]);
-  const kv = await client(ann);
-  await kv.put('a/1', 'before');
-  admin = await secretOf(['auth', 'enable']);
-  t.match(admin, /^kvd_[\w-]{43}$/);
+t.test(
+  'tokens are created first, and their permissions are enforced once authentication is enabled',
+  async (t) => {
+    const ann = await secretOf([
+      'token',
+      'create',
+      'ann',
+      '--read',
+      'd/',
+      '--read',
+      'b/',
+      '--write',
+      'a/',
+      '--ttl',
+      '1d',
+    ]);
+    const kv = await client(ann);
+    await kv.put('a/1', 'before');
+    admin = await secretOf(['auth', 'enable']);
+    t.match(admin, /^kvd_[\w-]{43}$/);
 
-  t.comment('a client that has shown its token goes on');
-  await kv.put('a/1', 'after');
-  t.equal((await kv.get('a/1'))?.text(), 'after');
-  await t.rejects(kv.put('b/1', 'x'), { code: 'KVD_FORBIDDEN', outcome: 'not-done' });
-  await t.rejects(kv.get('c'), { code: 'KVD_FORBIDDEN' });
-  await t.rejects(kv.count({ prefix: '' }), { code: 'KVD_FORBIDDEN' });
+    t.comment('a client that has shown its token goes on');
+    await kv.put('a/1', 'after');
+    t.equal((await kv.get('a/1'))?.text(), 'after');
+    await t.rejects(kv.put('b/1', 'x'), { code: 'KVD_FORBIDDEN', outcome: 'not-done' });
+    await t.rejects(kv.get('c'), { code: 'KVD_FORBIDDEN' });
+    await t.rejects(kv.count({ prefix: '' }), { code: 'KVD_FORBIDDEN' });
 
-  t.comment('HTTP, at every replica');
-  for (const id of cluster.ids) {
-    t.equal(await status(id, '/v1/kv/a/1', ann), 200);
-    t.equal(await status(id, '/v1/kv/c', ann), 403);
-    t.equal(await status(id, '/v1/folders?prefix=d/', ann), 200, 'each --read counts');
-    t.equal(await status(id, '/v1/kv/a/1'), 401);
-    t.equal(await status(id, '/v1/kv/a/2', ann, 'DELETE'), 200);
-    t.equal(await status(id, '/v1/kv/a/2', 'kvd_wrong', 'DELETE'), 401);
-    t.equal(await status(id, '/v1/folders?prefix=a/', ann), 200);
-    t.equal(await status(id, '/v1/folders', ann), 403);
-    for (const route of ['/v1/members', '/v1/snapshot', '/v1/live', '/v1/slots', '/v1/local', '/v1/chaos'])
-      t.equal(await status(id, route, ann), 403, `${route} at ${id}`);
-    t.equal(await status(id, '/v1/hour', ann), 200);
-    for (const route of ['/v1/hour', '/v1/chaos']) t.equal(await status(id, route), 401);
-    t.equal(await status(id, '/v1/chaos', admin), 200);
-  }
+    t.comment('HTTP, at every replica');
+    for (const id of cluster.ids) {
+      t.equal(await status(id, '/v1/kv/a/1', ann), 200);
+      t.equal(await status(id, '/v1/kv/c', ann), 403);
+      t.equal(await status(id, '/v1/folders?prefix=d/', ann), 200, 'each --read counts');
+      t.equal(await status(id, '/v1/kv/a/1'), 401);
+      t.equal(await status(id, '/v1/kv/a/2', ann, 'DELETE'), 200);
+      t.equal(await status(id, '/v1/kv/a/2', 'kvd_wrong', 'DELETE'), 401);
+      t.equal(await status(id, '/v1/folders?prefix=a/', ann), 200);
+      t.equal(await status(id, '/v1/folders', ann), 403);
+      for (const route of ['/v1/members', '/v1/snapshot', '/v1/live', '/v1/slots', '/v1/local', '/v1/chaos'])
+        t.equal(await status(id, route, ann), 403, `${route} at ${id}`);
+      t.equal(await status(id, '/v1/hour', ann), 200);
+      for (const route of ['/v1/hour', '/v1/chaos']) t.equal(await status(id, route), 401);
+      t.equal(await status(id, '/v1/chaos', admin), 200);
+    }
 
-  t.comment('what clients need besides keys');
-  t.ok((await kv.revision()) > 0, 'the revision is no secret');
-  const backup = path.join(cluster.dir, 'backup');
-  t.match(await kvctl(['snapshot', 'save', backup], ann), { code: 4, stderr: /KVD_FORBIDDEN/ });
-  t.match(await kvctl(['snapshot', 'save', backup], admin), { code: 0 });
+    t.comment('what clients need besides keys');
+    t.ok((await kv.revision()) > 0, 'the revision is no secret');
+    const backup = path.join(cluster.dir, 'backup');
+    t.match(await kvctl(['snapshot', 'save', backup], ann), { code: 4, stderr: /KVD_FORBIDDEN/ });
+    t.match(await kvctl(['snapshot', 'save', backup], admin), { code: 0 });
 
-  t.comment('kvctl');
-  t.match(await kvctl(['get', 'a/1']), { code: 4, stderr: /KVD_UNAUTHENTICATED/ });
-  t.match(await kvctl(['status']), { code: 4, stderr: /KVD_UNAUTHENTICATED/ });
-  t.match(await kvctl(['status'], ann), { code: 0 });
-  t.match(await kvctl(['compact', '1'], ann), { code: 4, stderr: /KVD_FORBIDDEN/ });
-  t.match(jsonLines(await kvctl(['auth', 'status'], ann)), [{ enabled: true, name: 'ann' }]);
-  t.match(jsonLines(await kvctl(['token', 'list'], admin)), [{ name: 'admin' }, { name: 'ann' }]);
-  const again = await kvctl(['auth', 'enable'], admin);
-  t.match(again, { code: 1, stderr: /rights are on already/ }, 'which would end the token of the admin');
-  const [change] = jsonLines(await kvctl(['log', 'a/1', '--last', '1'], admin));
-  t.match(change, { principal: 'ann' }, 'the history names the token');
+    t.comment('kvctl');
+    t.match(await kvctl(['get', 'a/1']), { code: 4, stderr: /KVD_UNAUTHENTICATED/ });
+    t.match(await kvctl(['status']), { code: 4, stderr: /KVD_UNAUTHENTICATED/ });
+    t.match(await kvctl(['status'], ann), { code: 0 });
+    t.match(await kvctl(['compact', '1'], ann), { code: 4, stderr: /KVD_FORBIDDEN/ });
+    t.match(jsonLines(await kvctl(['auth', 'status'], ann)), [{ enabled: true, name: 'ann' }]);
+    t.match(jsonLines(await kvctl(['token', 'list'], admin)), [{ name: 'admin' }, { name: 'ann' }]);
+    const again = await kvctl(['auth', 'enable'], admin);
+    t.match(again, { code: 1, stderr: /rights are on already/ }, 'which would end the token of the admin');
+    const [change] = jsonLines(await kvctl(['log', 'a/1', '--last', '1'], admin));
+    t.match(change, { principal: 'ann' }, 'the history names the token');
 
-  t.comment('the log of the replicas');
-  await logged('rights-changed', { what: 'token-create', name: 'ann' });
-  const lines = cluster.ids.map((id) => cluster.log(id)).join();
-  t.match(lines, /"name":"ann","rights":"[^}]*write \\"a\/\\"[^}]*ends \d+/, 'with the rights that it got');
-  await logged('rights-changed', { what: 'auth-enable', name: 'admin' });
-  await logged('request-refused', { reason: 'the token ann may not read "c"' });
-  await logged('read', { by: 'ann' });
-  t.match(await kvctl(['member', 'move-leader'], admin), { code: 0 });
-  await logged('leader-hand-over', { by: 'admin' });
-  for (const id of cluster.ids)
-    for (const secret of [ann, admin]) t.notOk(cluster.log(id).includes(secret), 'no secret in the log');
-});
+    t.comment('the log of the replicas');
+    await logged('rights-changed', { what: 'token-create', name: 'ann' });
+    const lines = cluster.ids.map((id) => cluster.log(id)).join();
+    t.match(lines, /"name":"ann","rights":"[^}]*write \\"a\/\\"[^}]*ends \d+/, 'with the rights that it got');
+    await logged('rights-changed', { what: 'auth-enable', name: 'admin' });
+    await logged('request-refused', { reason: 'the token ann may not read "c"' });
+    await logged('read', { by: 'ann' });
+    t.match(await kvctl(['member', 'move-leader'], admin), { code: 0 });
+    await logged('leader-hand-over', { by: 'admin' });
+    for (const id of cluster.ids)
+      for (const secret of [ann, admin]) t.notOk(cluster.log(id).includes(secret), 'no secret in the log');
+  },
+);
 
-t.test('whoever has no token learns little', async (t) => {
+t.test('an unauthenticated client sees only health checks, minimal status and basic metrics', async (t) => {
   for (const id of cluster.ids) {
     for (const route of ['/livez', '/readyz']) t.same(await (await ask(id, route)).json(), { status: 'ok' });
     const little = (await (await ask(id, '/v1/status')).json()) as object;
-    // Without TLS every program on this machine could pose as a replica, which has to know the members.
+    // Without TLS, any program on this machine could pose as a replica, and replicas need the member list.
     const shown = ['clusterId', 'id', 'leader', 'members', 'needsToken', 'reachable', 'ready', 'role'];
     t.same(Object.keys(little).sort(), shown, `replica ${id}`);
     const metrics = await (await ask(id, '/metrics')).text();
@@ -152,7 +155,7 @@ t.test('whoever has no token learns little', async (t) => {
   }
 });
 
-t.test('a revoked token ends its watches on every replica', async (t) => {
+t.test('revoking a token ends its watches on every replica', async (t) => {
   const ben = await secretOf(['token', 'create', 'ben', '--read', 'a/'], admin);
   const watches = await Promise.all(
     [1, 2].map(async (id) => {
@@ -181,7 +184,7 @@ t.test('a revoked token ends its watches on every replica', async (t) => {
   t.equal(await status(1, '/v1/kv/a/1', secret), 200);
 });
 
-t.test('a token gets other rights, and keeps its secret', async (t) => {
+t.test('updating a token changes its permissions and keeps its secret', async (t) => {
   const secret = await secretOf(
     ['token', 'create', 'mover', '--write', 'm/', '--ttl', '1d', '--rate', '50'],
     admin,
@@ -215,7 +218,7 @@ t.test('a token gets other rights, and keeps its secret', async (t) => {
   );
 });
 
-t.test('a token with a rate waits for its turn', async (t) => {
+t.test('a token with a rate limit is throttled', async (t) => {
   const slow = await secretOf(['token', 'create', 'slow', '--write', 's/', '--rate', '5'], admin);
   const answers = await Promise.all(Array.from({ length: 20 }, () => status(1, '/v1/kv/s/1', slow)));
   t.ok(answers.includes(429), `some of 20 at once have to wait: ${answers.join(' ')}`);
@@ -224,12 +227,12 @@ t.test('a token with a rate waits for its turn', async (t) => {
   t.equal(await status(1, '/v1/kv/s/1', admin), 200, 'others do not wait, and the client did by itself');
 });
 
-/** Resolves with the next warning of the process that matches. */
+/** Resolves at the next process warning that matches. */
 async function warning(pattern: RegExp): Promise<void> {
   for await (const [{ message }] of on(process, 'warning')) if (pattern.test(message)) return;
 }
 
-t.test('jobs end, and run once, when their token has no quota left', async (t) => {
+t.test("jobs terminate, and run only once, when their token's quota is exhausted", async (t) => {
   const permissions = ['--write', 'kvd/queue/full/', '--max-bytes', '2kB'];
   const token = await secretOf(['token', 'create', 'full', ...permissions], admin);
   const follower = (await cluster.leader()) === 1 ? 2 : 1;
@@ -281,7 +284,7 @@ t.test('jobs end, and run once, when their token has no quota left', async (t) =
   await kvctl(['token', 'revoke', 'full'], admin);
 });
 
-t.test('a quota holds at every replica and door, and is shown beside the use', async (t) => {
+t.test('a quota is enforced at every replica and entry point, and is shown next to the usage', async (t) => {
   const team = await secretOf(['token', 'create', 'team', '--write', 't/'], admin);
   const kv = await client(team);
   await kv.put('t/1', 'from before');
@@ -325,7 +328,7 @@ t.test('a quota holds at every replica and door, and is shown beside the use', a
     });
 });
 
-t.test('a put passes the transactions that another token has waiting', async (t) => {
+t.test('fair scheduling lets a put overtake the queued transactions of another token', async (t) => {
   const flood = await client(await secretOf(['token', 'create', 'flood', '--write', 'kvd/queue/'], admin));
   const kv = await client(admin);
   await Promise.all([kv.put('lone', '1'), flood.queue('q').add(0)]);
@@ -342,7 +345,7 @@ t.test('a put passes the transactions that another token has waiting', async (t)
   t.ok(later >= 12, `${later} of 24 came after it`);
 });
 
-t.test('the owner of a machine gets another admin token, and nobody else does', async (t) => {
+t.test("auth recover issues a new admin token only with access to a replica's data directory", async (t) => {
   const data = cluster.dataDir(2);
   const recovered = await secretOf(['auth', 'recover', '--data', data]);
   t.equal(await status(1, '/v1/kv/a/1', admin), 401, 'the lost one has ended');

@@ -13,7 +13,7 @@ const RELEASE = '8ece245';
 const released = releasedProgram(RELEASE);
 const skip = released === null && `the history of this checkout does not reach back to ${RELEASE}`;
 
-test('replicas of release 0.1.0 and of today serve together, and new features wait until all are upgraded', {
+test('0.1.0 and current replicas serve together, and new features are rejected until all are upgraded', {
   skip,
 }, async (t) => {
   const upgraded = new Set<number>();
@@ -75,7 +75,7 @@ test('replicas of release 0.1.0 and of today serve together, and new features wa
   t.match(await cluster.waitSameState(), /^[0-9a-f]{16}$/, 'the older program left the directory as it was');
 });
 
-test('a replica of release 0.1.0 cannot join a cluster that has a newer level', { skip }, async (t) => {
+test('a 0.1.0 replica cannot join a cluster with a newer cluster version', { skip }, async (t) => {
   let program = kvdBin;
   const cluster = await startCluster({ replicas: 1, programOf: () => program });
   t.teardown(() => cluster.close());
@@ -95,7 +95,7 @@ test('a replica of release 0.1.0 cannot join a cluster that has a newer level', 
   t.match(await cluster.status(id), { appliedThrough: 0 }, 'it learns nothing');
 });
 
-test('the present kvctl restores a backup of release 0.1.0', { skip }, async (t) => {
+test('the current kvctl restores a backup of release 0.1.0', { skip }, async (t) => {
   const cluster = await startCluster({ replicas: 1, programOf: () => released?.kvd ?? '' });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
@@ -112,7 +112,7 @@ test('the present kvctl restores a backup of release 0.1.0', { skip }, async (t)
 
 const before = releasedProgram('3e21637');
 
-test('jobs go on while a cluster of release 0.3.0 is upgraded', {
+test('jobs keep being processed while a 0.3.0 cluster is upgraded', {
   skip: before === null && 'the history of this checkout does not reach back to it',
 }, async (t) => {
   let program = before?.kvd ?? '';

@@ -1,4 +1,7 @@
-/** Users of the etcd API on three replicas: who logs in at one is known at all, until his password changes. */
+/**
+ * Users of the etcd API on three replicas: a login at one replica is valid at all of them, until the user's password
+ * changes.
+ */
 import { Agent, request } from 'node:http';
 import { test, type Test } from 'tap';
 import { kvctlBin, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
@@ -24,7 +27,7 @@ class Users {
     this.#ports = ports;
   }
 
-  /** A cluster with the users root and app, and rights on. All was said to followers. */
+  /** A cluster with the users root and app, and authentication enabled. All setup requests are sent to followers. */
   static async start(t: Test): Promise<Users> {
     const ports = await freePorts(3);
     const flagsOf = (id: number) => ['--etcd', `127.0.0.1:${ports[id - 1]}`];
@@ -55,7 +58,7 @@ class Users {
     return [one, other];
   }
 
-  /** By a connection of its own, unless there is an agent. */
+  /** Sends a request on its own connection, unless an agent is given. */
   ask(id: number, path: string, body: object, token = '', agent?: Agent): Promise<Answer> {
     return new Promise((resolve, reject) => {
       const headers = token === '' ? {} : { authorization: token };
@@ -83,10 +86,14 @@ class Users {
 
 test('users of the etcd API', async (t) => {
   const users = await Users.start(t);
-  // In this order: the first leader is killed, and rights are off for a while.
-  await t.test('whoever guesses passwords holds up nobody', (each) => guessing(each, users));
-  await t.test('a login counts at every replica, and ends with its password', (each) => logins(each, users));
-  await t.test('kvctl shows users as tokens, and gives them rights', (each) => tokens(each, users));
+  // The order matters: the subtests kill the first leader, and disable authentication for a while.
+  await t.test('password guessing does not stall other clients', (each) => guessing(each, users));
+  await t.test('a login is valid at every replica, and is invalidated by a password change', (each) =>
+    logins(each, users),
+  );
+  await t.test('kvctl lists users as tokens, and grants permissions to tokens', (each) =>
+    tokens(each, users),
+  );
 });
 
 async function logins(t: Test, users: Users): Promise<void> {
@@ -142,7 +149,7 @@ async function guessing(t: Test, users: Users): Promise<void> {
       answers.set(code, (answers.get(code) ?? 0) + 1);
     }
   };
-  // Their connections are cut at the end.
+  // Their connections are closed at the end of the test.
   for (let i = 0; i < 24; i += 1) guess().catch(() => undefined);
   await until(() => (answers.get(3) ?? 0) > 0, 'the first guesses to be refused');
   let slowestMs = 0;

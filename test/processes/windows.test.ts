@@ -1,4 +1,4 @@
-/** What is refused on Windows and what works there, in processes that believe that they run on it. */
+/** What is refused on Windows and what works there, tested in processes whose platform is faked as Windows. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readdirSync } from 'node:fs';
@@ -15,7 +15,7 @@ const AS_WINDOWS = {
 };
 const PEERS = ['--peers', '1=127.0.0.1:1'];
 
-test('no replica starts and no data directory is made, and the message names the ways out', async (t) => {
+test('no replica starts and no data directory is created, and the error suggests WSL 2 or Docker', async (t) => {
   const folder = t.testdir();
   const data = path.join(folder, 'data');
   const library = (name: string, call: string): string =>
@@ -42,7 +42,7 @@ test('no replica starts and no data directory is made, and the message names the
   t.same(readdirSync(folder), []);
 });
 
-test('kvctl works with a cluster elsewhere, also where it writes files and runs programs', async (t) => {
+test('kvctl works with a remote cluster, including commands that write files and run programs', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   const env = { ...AS_WINDOWS, TEMP: cluster.dir, KVCTL_ENDPOINTS: cluster.address(1) };

@@ -1,7 +1,7 @@
 /**
- * A witness whose disk fills up while one of the two data replicas is down, on real processes and a real
- * small disk. Its log may hold the only other copy of a write, so it stops accepting and does not cut the
- * log. (W4 in MEMBERSHIP.md)
+ * A witness whose disk fills up while one of the two data replicas is down, on real processes and a real small disk.
+ * Its log may hold the only other copy of a write, so it stops accepting and does not truncate the log. (W4 in
+ * MEMBERSHIP.md)
  */
 import { execFileSync } from 'node:child_process';
 import { mkdirSync } from 'node:fs';
@@ -13,19 +13,21 @@ import { freePorts } from '../support/ports.js';
 const WITNESS = 3;
 const DISK_MB = 96;
 const ENLARGED_MB = 512;
-/** Slots that stay in the log after they are applied. Few, so that a replica that may cut its log does. */
+/**
+ * Slots that stay in the log after they are applied. Kept small, so that a replica that may truncate its log does so.
+ */
 const SNAPSHOT_SLOTS = 50;
 const FLAGS = ['--snapshot-slots', String(SNAPSHOT_SLOTS), '--alpha', '16', '--batch-commands', '1'];
-/** Twice the number of slots after which the hashes of the states are compared. */
+/** Twice the number of slots after which the state hashes are compared. */
 const BEFORE = 2 * 1024;
 const VALUE = 'x'.repeat(128 * 1024);
-/** Twice what the disk holds. A witness that accepts more has cut its log. */
+/** Twice what the disk holds. A witness that accepts more has truncated its log. */
 const VALUES_MAX = (2 * DISK_MB * 1024 * 1024) / VALUE.length;
 const PATIENCE_MS = 30_000;
 /** A write that takes longer counts as refused if the witness has stopped. */
 const REFUSED_MS = 3_000;
 
-/** Why no small disk can be made here; false if one can. */
+/** The reason why a small disk cannot be created here, or false if it can. */
 function noSmallDisk(): string | false {
   if (process.platform !== 'linux') return 'a small disk can only be made on Linux here';
   return process.getuid?.() === 0 ? false : 'mounting a small tmpfs takes root';
@@ -56,7 +58,7 @@ async function cutThrough(cluster: TestCluster, id: number): Promise<number> {
   return (await cluster.status(id))?.cutThrough ?? Number.NaN;
 }
 
-test('a witness that runs out of space stops accepting and does not cut its log', {
+test('a witness that runs out of space stops accepting and does not truncate its log', {
   skip: noSmallDisk(),
 }, async (t) => {
   const etcdPorts = await freePorts(3);
@@ -66,8 +68,8 @@ test('a witness that runs out of space stops accepting and does not cut its log'
   const leader = await cluster.leader();
   const away = leader === 1 ? 2 : 1;
 
-  // While all replicas run, the witness cuts its log like the others. It has no state, so it must not report
-  // that states differ.
+  // While all replicas run, the witness truncates its log like the others. It has no state, so it must not report a
+  // state divergence.
   await Promise.all(Array.from({ length: BEFORE }, (_, i) => kv.put(`before ${i}`, 'small')));
   const cutsAll = async (): Promise<true | undefined> =>
     (await cutThrough(cluster, WITNESS)) > BEFORE - 4 * SNAPSHOT_SLOTS || undefined;
@@ -97,7 +99,7 @@ test('a witness that runs out of space stops accepting and does not cut its log'
     roomLeftBytes: Number,
   });
   t.match(cluster.log(WITNESS), /log-out-of-space/);
-  /** What clients of etcd's API are told by the other replica. */
+  /** The alarms that the other replica reports to etcd clients. */
   const alarms = async (): Promise<unknown> => {
     const url = `http://127.0.0.1:${etcdPorts[leader - 1]}/v3/maintenance/alarm`;
     return ((await (await fetch(url, { method: 'POST', body: '{}' })).json()) as { alarms?: unknown }).alarms;
@@ -114,7 +116,7 @@ test('a witness that runs out of space stops accepting and does not cut its log'
   await kv.put('after', 'there is room again');
   t.ok((await cutThrough(cluster, WITNESS)) <= chosenBefore, 'the slots that it accepted are still there');
 
-  // The leader, the only other replica with all writes, is gone for good. The witness has to supply them.
+  // The leader, the only other replica with all writes, is lost permanently. The witness has to supply them.
   await cluster.kill(leader);
   cluster.wipe(leader);
   await cluster.start(away);

@@ -35,7 +35,7 @@ test('a seed without a violation exits with 0 and prints a summary', async (t) =
   t.match(stdout, /nothing wrong/);
 });
 
-test('--trace prints what was sent, what was written and which processes died', async (t) => {
+test('--trace prints messages, disk writes and process crashes', async (t) => {
   const { code, stdout } = await kvdSim(
     '--seed',
     '2',
@@ -59,7 +59,7 @@ test('--seeds runs many seeds, here in two threads, and counts them', async (t) 
   t.match(stderr, /6 of 6 seeds/);
 });
 
-test('bad usage exits with 2 and says what is wrong', async (t) => {
+test('a usage error exits with 2 and reports what is wrong', async (t) => {
   for (const [args, message] of [
     [['--sed', '1'], /Unknown option '--sed'/],
     [['--seed', '1.5'], /--seed: a whole number from 0/],
@@ -84,7 +84,7 @@ test('--list prints every scenario', async (t) => {
   t.match(stdout, /^role-kills /m);
 });
 
-/** Runs main() with a planted bug on a seed that shows it, and returns what it prints. */
+/** Runs main() with a planted bug on a seed that exposes it, and returns the output. */
 async function withBug(t: Test, bug: Bug, seed: number, ...more: string[]): Promise<Ended> {
   const written: string[] = [];
   t.intercept(process.stdout, 'write', { value: (text: string) => written.push(text) > 0 });
@@ -95,7 +95,7 @@ async function withBug(t: Test, bug: Bug, seed: number, ...more: string[]): Prom
   return { code, stdout: written.join(''), stderr: '' };
 }
 
-test('in a trace, every step comes after what led to it, whatever breaks', async (t) => {
+test('in a trace, every step comes after its cause, even under faults', async (t) => {
   const file = join(t.testdir({}), 'trace.jsonl');
   t.equal((await kvdSim('--seed', '15', '--trace-file', file)).code, EXIT.ok);
   const { steps } = readTrace(readFileSync(file, 'utf8'), file);
@@ -109,7 +109,7 @@ test('in a trace, every step comes after what led to it, whatever breaks', async
   t.same(untold, []);
 });
 
-test('a safety violation exits with 1 and prints a smaller run and the command that replays it', async (t) => {
+test('a safety violation exits with 1 and prints a shrunk run and the command that replays it', async (t) => {
   const bug = { ...named(PLANTED_BUGS, 'promise-hides-entries'), replicas: 3 };
   const { seed } = await hunt(bug, 500);
   const file = join(t.testdir({}), 'trace.jsonl');
@@ -125,7 +125,7 @@ test('a safety violation exits with 1 and prints a smaller run and the command t
   );
 });
 
-test('a cluster that does not come round exits with 6', async (t) => {
+test('a liveness violation exits with 6', async (t) => {
   const bug = named(REGRESSION_BUGS, 'never-its-own-disk');
   const { seed } = await hunt(bug, 500);
   const { code, stdout } = await withBug(t, bug, seed ?? 0, '--no-shrink');
@@ -133,7 +133,10 @@ test('a cluster that does not come round exits with 6', async (t) => {
   t.match(stdout, /liveness, /);
 });
 
-/** The console plays it: a slot that is accepted was proposed, and it ends where two values were chosen. */
+/**
+ * Checks that the console can play the trace, that every accepted slot was proposed, and that the trace ends where two
+ * values were chosen.
+ */
 function judgeTrace(t: Test, file: string): void {
   const text = readFileSync(file, 'utf8');
   const played = readTrace(text, file);

@@ -1,7 +1,7 @@
 /**
- * Tests that the simulator finds bugs. Each planted bug replaces some code of the product and must be found
- * within two thousand seeds. A line for each bug says how many seeds and how much processor time that took,
- * and which rule was broken.
+ * Tests that the simulator finds bugs. Each planted bug replaces some product code and must be found within two
+ * thousand seeds. For each bug, one line of output reports how many seeds and how much CPU time that took, and which
+ * rule was violated.
  */
 import { PLANTED_BUGS } from '@kvd/sim';
 import t from 'tap';
@@ -85,7 +85,7 @@ const NEEDED: readonly (readonly [string, string])[] = [
   ['room that is ready makes a full disk writable', 'file-hides-full-disk'],
 ];
 
-t.test('every bug of the list is planted', async (t) => {
+t.test('every required bug is among the planted bugs', async (t) => {
   const names = new Set(PLANTED_BUGS.map(({ name }) => name));
   t.equal(names.size, PLANTED_BUGS.length, 'names are unique');
   for (const [what, name] of NEEDED) t.ok(names.has(name), what);

@@ -1,7 +1,7 @@
 /**
- * The regression list: bugs that the product had until the simulator found them. Each is planted again and
- * must be found again. The seeds that found them must run without a violation now. A seed stands for another
- * plan whenever the simulator grows, so the planted bug is the test that lasts.
+ * The regression list: bugs that the product had until the simulator found them. Each is planted again and must be
+ * found again. The seeds that found them must now run without a violation. A seed maps to a different plan whenever the
+ * simulator is extended, so the planted bug is the durable test.
  */
 import { REGRESSION_BUGS, planOf, simulate } from '@kvd/sim';
 import t from 'tap';
@@ -64,7 +64,7 @@ const SEEDS: readonly (readonly [number, number | null, string | null])[] = [
   [5, null, null],
 ];
 
-t.test('the seeds that once found a bug find nothing now', async (t) => {
+t.test('the seeds that once found a bug now run without a violation', async (t) => {
   for (const [seed, replicas, scenario] of SEEDS) {
     const { violation } = await simulate(planOf(seed, replicas, scenario));
     t.equal(violation, null, `seed ${seed}`);

@@ -54,7 +54,7 @@ test('long promises are sent in pages', async (t) => {
   t.ok(paged > 0, `${paged} promises had more than one page`);
 });
 
-/** Changes of the members that must occur, each with a line of the trace that shows it. */
+/** Membership changes that must occur, each with the trace line that shows it. */
 const CHANGED: Readonly<Record<string, RegExp>> = {
   'a replica joins': /members-change .*as a learner/,
   'a learner becomes a voter': /members-change .*make replica \d a voter/,
@@ -70,10 +70,10 @@ const CHANGED: Readonly<Record<string, RegExp>> = {
   'the operator readmits a replica': /operator .*wants .*readmit/,
 };
 
-/** Seeds that cover most changes at present. If their plans change, the test goes on to other seeds. */
+/** Seeds that currently cover most changes. If their plans change, the test continues with other seeds. */
 const CHANGEFUL = [602, 607, 613, 616, 619, 648, 950];
 
-test('seeds with spare machines cover every kind of change of the members', async (t) => {
+test('seeds with spare machines cover every kind of membership change', async (t) => {
   const missing = new Set(Object.keys(CHANGED));
   const others = Array.from({ length: 600 }, (_, i) => 601 + i);
   for (const seed of [...CHANGEFUL, ...others]) {

@@ -1,7 +1,7 @@
 /**
- * Runs fresh seeds for every commit. The first seed follows from the commit's hash, so every commit tries new
- * seeds, and a run can be repeated. KVD_SIM_FROM and KVD_SIM_SEEDS set the first seed and the number of
- * seeds. Without a number, a slow machine runs as many as it can in SECONDS of processor time.
+ * Runs fresh seeds for every commit. The first seed is derived from the commit hash, so every commit tries new seeds,
+ * and a run is reproducible. KVD_SIM_FROM and KVD_SIM_SEEDS set the first seed and the number of seeds. If no number is
+ * given, a slow machine runs as many as it can in SECONDS of CPU time.
  */
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
@@ -15,7 +15,7 @@ const SEEDS = Number(GIVEN ?? 500);
 const SECONDS = GIVEN === undefined ? 400 : Number.POSITIVE_INFINITY;
 const LASTS_MS = 30_000;
 
-/** Measures processor time. */
+/** Measures CPU time. */
 class Stopwatch {
   private began = process.cpuUsage();
 
@@ -24,7 +24,7 @@ class Stopwatch {
     return (user + system) / 1e6;
   }
 
-  /** Returns the seconds so far, and begins again. */
+  /** Returns the elapsed seconds, and resets the stopwatch. */
   restart(): number {
     const { seconds } = this;
     this.began = process.cpuUsage();
@@ -33,8 +33,8 @@ class Stopwatch {
 }
 
 /**
- * The first seed, below 2^32 and far from the seeds that people type. Without a repository it is always the
- * same.
+ * The first seed: below 2^32, and far from the small seeds that people enter manually. Outside a git repository it is a
+ * constant.
  */
 function firstSeed(): number {
   const given = process.env['KVD_SIM_FROM'];
@@ -76,7 +76,7 @@ test('fresh seeds find no violation, and each run lasts at least thirty virtual 
   t.strictSame(found, []);
 });
 
-test('the same seed gives the same run, event by event, and another one another run', async (t) => {
+test('the same seed gives the same run, event by event, and different seeds give different runs', async (t) => {
   const digests = new Set<string>();
   const runs = [
     [7, null],
@@ -99,7 +99,7 @@ test('the same seed gives the same run, event by event, and another one another 
   t.equal(digests.size, runs.length, 'every seed gives a run of its own');
 });
 
-test('a run in an endless loop is ended', async (t) => {
+test('a run in an infinite loop is stopped with a liveness violation', async (t) => {
   const circle: ReplicaOverrides = {
     replica: (_, owner) => {
       const again = (): void => owner.after(0, again);

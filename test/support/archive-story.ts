@@ -1,6 +1,6 @@
 /**
- * An archive that is killed again and again while clients write and leaders change. Afterwards it restores random
- * revisions, and has to have what the cluster had.
+ * A test scenario in which the archiver is killed repeatedly while clients write and leaders change. Afterwards random
+ * revisions are restored from the archive, and must match the cluster's contents at those revisions.
  */
 import { type KvdClient, KvdError, op } from '@kvd/client';
 import type { Test } from 'tap';
@@ -9,14 +9,14 @@ import { startCluster } from './cluster.js';
 import { seededRandom } from './random.js';
 
 /**
- * The most leases that can end together: each lives for a second, and each lane waits for its answer before
- * the next.
+ * The maximum number of leases that can expire together: each has a TTL of one second, and each writer waits for a
+ * response before its next request.
  */
 const LEASES_MAX = 50;
 
 export interface Story {
   readonly seed: number;
-  /** How often the archive is killed, and how often the leader is. */
+  /** How often the archiver is killed. The leader is killed after every other one of these kills. */
   readonly kills: number;
   readonly revisions: number;
   /** Writes between two kills. */
@@ -62,14 +62,14 @@ export async function tellArchiveStory(t: Test, { seed, kills, revisions, writes
         return [await contentOf(kv, at), at, await contentOf(copy)] as const;
       },
     );
-    // Leases that end at once make a revision each, in one command.
+    // Leases that expire together create one revision each, in a single command.
     t.ok(reached >= revision && reached < revision + LEASES_MAX, `revision ${reached} for ${revision}`);
     t.same(has, had, `revision ${reached} of ${last}, ${had.length} keys`);
   }
   t.equal(await archiver.end('SIGTERM'), 0, 'it ends well when it is told to stop');
 }
 
-/** Puts, deletions, transactions and leases, from a few lanes. */
+/** A load of puts, deletions, transactions and leases, from a few concurrent writers. */
 export class MixedLoad {
   done = 0;
   #stopping = false;
@@ -90,8 +90,8 @@ export class MixedLoad {
   async #run(): Promise<void> {
     while (!this.#stopping) {
       await this.#change().catch((error: unknown) => {
-        // A lease may end before its key is put.
-        if (!(error instanceof KvdError) || error.code !== 'KVD_NOT_FOUND') throw error;
+        // A lease may expire before its key is put.
+        if (!(error instanceof KvdError) || !error.code.endsWith('NOT_FOUND')) throw error;
       });
       this.done += 1;
     }

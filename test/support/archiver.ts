@@ -1,4 +1,4 @@
-/** Runs `kvctl archive run` as a process that a test can kill, and compares what is restored with what there was. */
+/** Runs `kvctl archive run` as a process that a test can kill, and helps to compare restored data with the original. */
 import type { KvdClient } from '@kvd/client';
 import { ArchiveDirectory, readArchive } from '@kvd/store';
 import { type ChildProcess, spawn } from 'node:child_process';
@@ -48,7 +48,7 @@ export class Archiver {
     this.#child = child;
   }
 
-  /** Returns the exit code, or the signal that ended it. */
+  /** Sends the signal and waits. Returns the exit code, or the signal that terminated the process. */
   async end(signal: NodeJS.Signals): Promise<number | string | null> {
     const child = this.#child;
     if (child === null) return null;
@@ -73,7 +73,9 @@ export class Archiver {
     return stdout === '' ? { stderr } : (jsonLines({ stdout })[0] ?? {});
   }
 
-  /** Waits until the archive has this revision. Reads the folder itself, which is quicker than a process. */
+  /**
+   * Waits until the archive has this revision. Reads the directory directly, which is faster than starting a process.
+   */
   async until(revision: number): Promise<void> {
     const has = async (): Promise<boolean> => {
       const report = await readArchive(new ArchiveDirectory(this.directory)).catch(() => null);
@@ -83,7 +85,10 @@ export class Archiver {
   }
 }
 
-/** What there was at a revision, a line for each key. Keys with a lease are left out: theirs may end before they are read. */
+/**
+ * The store's contents at a revision, one line for each key. Keys with a lease are omitted, because the lease may
+ * expire before they are read.
+ */
 export async function contentOf(kv: KvdClient, revision?: number): Promise<readonly string[]> {
   const lines: string[] = [];
   for await (const entry of kv.scan(revision === undefined ? {} : { revision })) {

@@ -1,6 +1,6 @@
 /**
- * Makes parts of files unreadable for the processes that a test starts. The library bad-sectors.c is
- * preloaded into them and answers as Linux does: EIO for a read, SIGBUS where the file is mapped.
+ * Makes parts of files unreadable for the processes that a test starts. The library bad-sectors.c is preloaded into
+ * them and fails as Linux does: EIO for a read, SIGBUS if the file is memory-mapped.
  */
 import { spawnSync } from 'node:child_process';
 import { appendFileSync, linkSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -40,13 +40,13 @@ export class BadSectors {
 
   /** Makes the page of `file` that holds byte `offset` unreadable, also after the file is renamed. */
   spoil(file: string, offset = 0): void {
-    // The link keeps the inode number from being given to another file.
+    // The hard link prevents the inode number from being reused for another file.
     this.#count += 1;
     linkSync(file, join(this.#place, `${this.#count}`));
     appendFileSync(this.env.BAD_SECTORS, `${statSync(file).ino} ${offset}\n`);
   }
 
-  /** From now on LevelDB gets no thread, until the file $NO_THREADS is removed. */
+  /** Makes thread creation fail for LevelDB, until the file $NO_THREADS is removed. */
   takeThreads(): void {
     writeFileSync(this.env.NO_THREADS, '');
   }

@@ -1,4 +1,4 @@
-/** Runs Chromium without a window, and scripts in its pages. It speaks DevTools over two pipes. */
+/** Runs headless Chromium, and scripts in its pages, using the DevTools protocol over two pipes. */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -11,16 +11,16 @@ import { until } from './kvd-process.js';
 export const PROGRAM = ['chromium', 'chromium-browser', 'google-chrome'].find(
   (name) => spawnSync(name, ['--version']).status === 0,
 );
-/** For the option `skip` of a test. */
+/** Value for a test's `skip` option. */
 export const NO_BROWSER = PROGRAM === undefined ? 'there is no Chromium' : false;
 
-/** Chromium reaches 127.0.0.1 and these names, which lead there, and nothing else. */
+/** Chromium can reach only 127.0.0.1 and the given host names, which resolve to it. */
 function flags(directory: string, names: readonly string[]): string[] {
   const rules = [...names.map((name) => `MAP ${name} 127.0.0.1`), 'MAP * ~NOTFOUND', 'EXCLUDE 127.0.0.1'];
   return [
     '--headless=new',
     '--remote-debugging-pipe',
-    // The sandbox does not start for root, as whom tests run in containers.
+    // The sandbox does not start as root, and tests run as root in containers.
     '--no-sandbox',
     '--disable-gpu',
     '--disable-dev-shm-usage',
@@ -49,7 +49,7 @@ export class Browser {
     const directory = mkdtempSync(join(tmpdir(), 'kvd-browser-'));
     this.#child = spawn(PROGRAM ?? '', flags(directory, names), {
       stdio: ['ignore', 'ignore', 'ignore', 'pipe', 'pipe'],
-      // Its processes are a group, which ends as one: none writes to the directory after that.
+      // Its processes form a process group that is killed as a whole, so none writes to the directory afterwards.
       detached: true,
     });
     const ended = once(this.#child, 'exit');
@@ -61,7 +61,7 @@ export class Browser {
     });
   }
 
-  /** Opens a page as a person does who types the address. */
+  /** Opens a page as if a user had typed the URL. */
   async open(url: string): Promise<Page> {
     const { targetId } = await this.send('Target.createTarget', { url });
     const { sessionId } = await this.send('Target.attachToTarget', { targetId, flatten: true });
@@ -96,7 +96,7 @@ export class Page {
     readonly sessionId: string,
   ) {}
 
-  /** Returns what a script in the page evaluates to, once that has settled. */
+  /** Evaluates a script in the page and returns its value, awaiting it if it is a promise. */
   async run(script: string): Promise<unknown> {
     const params = { expression: script, awaitPromise: true, returnByValue: true };
     const { result, exceptionDetails } = await this.browser.send('Runtime.evaluate', params, this.sessionId);

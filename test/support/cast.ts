@@ -1,4 +1,4 @@
-/** A hand-driven cluster of three, with its replicas named by their part: the leader and two followers. */
+/** A manually stepped cluster of three, with its replicas named by role: the leader and two followers. */
 import type { KvdOptions } from '@kvd/kvd';
 import type { ReplicaId } from '@kvd/paxos';
 import { defaultOptions } from './default-options.js';

@@ -1,4 +1,4 @@
-/** Makes certificate authorities and certificates for tests, with openssl. */
+/** Creates certificate authorities and certificates for tests, with openssl. */
 import { execFileSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -10,11 +10,11 @@ export interface CertificateFiles {
 }
 
 export interface CertificateWish {
-  /** The name of the files, and of the holder. */
+  /** The base name of the files, and the subject's common name. */
   readonly name: string;
-  /** The hosts that it names. None: it is a client's. */
+  /** The hosts for its subject alternative names. Without any, it is a client certificate. */
   readonly hosts?: readonly string[];
-  /** Default: ten days. Less than 0: it has expired. */
+  /** Validity in days; default 10. A negative value creates an expired certificate. */
   readonly days?: number;
 }
 
@@ -37,7 +37,7 @@ export class TestAuthority {
     openssl('req', '-x509', '-new', '-key', this.key, '-out', this.ca, '-days', '30', '-subj', `/CN=${name}`);
   }
 
-  /** Makes a certificate, or a new one in the files of an earlier one. */
+  /** Issues a certificate, overwriting the files of an earlier one with the same name. */
   issue({ name, hosts = [], days = 10 }: CertificateWish): CertificateFiles {
     const file = (end: string): string => path.join(this.directory, `${name}.${end}`);
     const [cert, key, request, extensions] = [file('pem'), file('key'), file('csr'), file('ext')];
@@ -67,7 +67,7 @@ export class TestAuthority {
     return { cert, key };
   }
 
-  /** Writes the list of revoked certificates: the last one of each of these names. Returns its file. */
+  /** Writes a certificate revocation list (CRL) with the latest certificate of each name. Returns its path. */
   revoke(...names: readonly string[]): string {
     const file = (name: string): string => path.join(this.directory, name);
     const ends = '991231235959Z';

@@ -1,6 +1,6 @@
 /**
- * A cluster, and client programs of test/support in processes of their own, for tests that kill and pause both at random.
- * KVD_TEST_SEED=… repeats a test.
+ * A cluster, plus client programs from test/support in separate processes, for tests that kill and pause both at
+ * random. KVD_TEST_SEED=… reproduces a test run.
  */
 import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import path from 'node:path';

@@ -29,39 +29,40 @@ export const kvctlBin = path.join(root, 'bin', 'kvctl');
 const WAIT_MS = 60_000;
 const POLL_MS = 20;
 
-/** Returns a directory for `kvctl cluster`. When the test ends, what runs there is stopped, and all is removed. */
+/** Returns a directory for `kvctl cluster`. When the test ends, the cluster is stopped and the directory is removed. */
 export function localClusterDirectory(t: Test): string {
   const directory = path.join(t.testdirName, 'cluster');
-  // Before testdir(), since tap would remove the directory first, and nobody would know what to stop.
+  // Registered before testdir(), because otherwise tap would first remove the directory, which records the processes to
+  // stop.
   t.teardown(() => runProgram(kvctlBin, ['cluster', 'down', '--dir', directory]));
   t.testdir();
   return directory;
 }
 
 export interface ClusterOptions {
-  /** Number of founding members; others may join later. */
+  /** Number of initial members; others may join later. */
   readonly replicas: number;
-  /** Ids of the founding members that are witnesses. */
+  /** Ids of the initial members that are witnesses. */
   readonly witnesses?: readonly number[];
   /** Additional flags for every kvd. */
   readonly flags?: readonly string[];
   /** Additional flags for one replica, by id. */
   readonly flagsOf?: (id: number) => readonly string[];
   readonly env?: NodeJS.ProcessEnv;
-  /** Path of the program that runs a replica, asked at each start; default bin/kvd. */
+  /** Path of the program that runs a replica, called at each start; default bin/kvd. */
   readonly programOf?: (id: number) => string;
   /** Resolve as soon as the processes are spawned, before they are ready. */
   readonly noWait?: boolean;
 }
 
-/** How a process ended. */
+/** How a process exited. */
 export interface Ended {
   readonly code: number | null;
   readonly signal: NodeJS.Signals | null;
 }
 
 export class TestCluster {
-  /** Loads that a failed test has left running end by this. */
+  /** Stops load generators that a failed test has left running. */
   isClosed = false;
   private readonly children = new Map<number, ChildProcess>();
   private readonly joinFlags = new Map<number, readonly string[]>();
@@ -172,7 +173,7 @@ export class TestCluster {
     process.kill(this.pid(id), 'SIGCONT');
   }
 
-  /** Waits until the process ends by itself. */
+  /** Waits until the process exits on its own. */
   async ended(id: number): Promise<Ended> {
     const child = this.children.get(id);
     if (child === undefined) throw new Error(`replica ${id} was never started`);
@@ -191,13 +192,13 @@ export class TestCluster {
     rmSync(this.dataDir(id), { recursive: true, force: true });
   }
 
-  /** Status of a replica; null if it does not answer. */
+  /** Status of a replica; null if it does not respond. */
   async status(id: number): Promise<ReplicaStatus | null> {
     const answer = await get(this.address(id), '/v1/status');
     return answer?.status === 200 ? (JSON.parse(answer.body) as ReplicaStatus) : null;
   }
 
-  /** Status of every replica that answers. */
+  /** Status of every replica that responds. */
   async statuses(): Promise<ReplicaStatus[]> {
     const all = await Promise.all(this.ids.map((id) => this.status(id)));
     return all.filter((status) => status !== null);
@@ -228,7 +229,7 @@ export class TestCluster {
         this.waitFor(`replica ${id} to be ready`, async () => {
           if (!this.isRunning(id)) throw new Error(`replica ${id} ended:\n${tail(this.log(id))}`);
           if ((await get(this.address(id), '/readyz'))?.status !== 200) return undefined;
-          // A founding replica does not know slot 1 yet. Until it does, no founding member may be killed.
+          // A replica in the role 'founding' has not learned slot 1 yet. Until it has, no initial member may be killed.
           return (await this.status(id))?.role === 'founding' ? undefined : true;
         }),
       ),
@@ -249,8 +250,8 @@ export class TestCluster {
   }
 
   /**
-   * Repeats `probe` until it returns something, and resolves with that. @throws Error naming `what` on
-   * timeout
+   * Polls `probe` until it returns a value other than undefined, and resolves with that value.
+   * @throws Error naming `what` on timeout
    */
   async waitFor<T>(
     what: string,
@@ -280,7 +281,7 @@ export class TestCluster {
     return this.ended(id);
   }
 
-  /** The flags that tell a replica where the others are. */
+  /** The flags that give a replica the addresses of the others. */
   private wayIn(id: number): string[] {
     const { replicas, witnesses = [] } = this.options;
     if (id <= replicas) {
@@ -324,7 +325,7 @@ export interface RunResult {
   readonly stderr: string;
 }
 
-/** Parses output that has one JSON object a line. */
+/** Parses output that has one JSON object per line. */
 export function jsonLines({ stdout }: Pick<RunResult, 'stdout'>): Record<string, unknown>[] {
   return stdout
     .split('\n')
@@ -332,7 +333,7 @@ export function jsonLines({ stdout }: Pick<RunResult, 'stdout'>): Record<string,
     .map((line) => JSON.parse(line) as Record<string, unknown>);
 }
 
-/** Runs a program of this repository until it ends. */
+/** Runs a program of this repository until it exits. */
 export async function runProgram(
   file: string,
   args: readonly string[],
@@ -343,7 +344,7 @@ export async function runProgram(
   const stderr: Buffer[] = [];
   child.stdout.on('data', (chunk: Buffer) => stdout.push(chunk));
   child.stderr.on('data', (chunk: Buffer) => stderr.push(chunk));
-  // The program may end before it has read its input.
+  // The program may exit before it has read its input.
   child.stdin.on('error', () => undefined);
   child.stdin.end(options.input ?? '');
   const [code] = (await once(child, 'close')) as [number | null];

@@ -7,10 +7,10 @@ import { kvctlBin, runProgram } from './cluster.js';
 
 const WAIT_MS = 60_000;
 
-/** What a page wrote to the browser's console, but for what it could not fetch while a replica was down. */
+/** Errors that pages logged to the browser console, except for fetches that failed while a replica was down. */
 export const complaints: string[] = [];
 
-/** Ends with the test. Reaches 127.0.0.1 and nothing else. */
+/** Opens a browser that is closed when the test ends. It can reach only 127.0.0.1. */
 export async function openBrowser(t: Test): Promise<BrowserContext> {
   const browser = await chromium.launch({
     executablePath: spawnSync('which', [PROGRAM ?? ''])

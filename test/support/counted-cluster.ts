@@ -1,8 +1,8 @@
 /**
- * Three replicas in this process that count their messages and writes. They are the real Replica on the real
- * log and state, over memory disks, and move in lock-step: each turn delivers what was sent in the turn
- * before, one frame a link as the transport does, and completes its writes. No clock and no randomness is
- * involved, so the same load gives the same counts on every machine.
+ * Three in-process replicas that count their messages and writes. They are the real Replica on the real log and state,
+ * over in-memory disks, and advance in lockstep: each turn delivers the messages sent in the previous turn, one frame
+ * per link as the transport does, and completes that turn's writes. No clock or randomness is involved, so the same
+ * load gives the same counts on every machine.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { type CommandResult, encodeCommand, type Response, type WatchMessage } from '@kvd/protocol';
@@ -72,7 +72,7 @@ export class CountedCluster {
   private session = 0;
   private sequence = 0;
 
-  /** A turn stands for about a millisecond: a round trip and a sync in a LAN. */
+  /** A turn represents about one millisecond: a round trip and a sync in a LAN. */
   private constructor(private readonly tickTurns: number) {}
 
   static async start(options: KvdOptions): Promise<CountedCluster> {
@@ -84,7 +84,7 @@ export class CountedCluster {
     return cluster;
   }
 
-  /** Puts values in a closed loop, and returns what that cost. */
+  /** Puts values in a closed loop, and returns the counts for that load. */
   put({ commands, inFlight, keys, valueBytes }: Load): Counts {
     const before = { ...this.counts };
     const value = new Uint8Array(valueBytes).fill(65);
@@ -110,7 +110,7 @@ export class CountedCluster {
     return this.since(before);
   }
 
-  /** Opens a watch of everything at each follower. Returns the events that each was told. */
+  /** Opens a watch on all keys at each follower. Returns a counter of the events that each watch receives. */
   watchAtFollowers(): readonly { events: number }[] {
     const followers = this.members.filter((member) => member.replica !== this.leader);
     const watches = followers.map(({ replica }) => {
@@ -126,7 +126,7 @@ export class CountedCluster {
     return watches;
   }
 
-  /** Runs `turns` turns without requests, and returns what they cost. */
+  /** Runs `turns` turns without requests, and returns the counts for them. */
   rest(turns: number): Counts {
     const before = { ...this.counts };
     for (let i = 0; i < turns; i += 1) this.turn();
@@ -153,7 +153,7 @@ export class CountedCluster {
       completed: (task) => void this.tasks.push(task),
     });
     this.count(opened.disk.log, 'log');
-    // The write-ahead file is made later, when the cluster has its level.
+    // The write-ahead log (WAL) file is created later, once the cluster version is set.
     const { stores } = opened.disk;
     const set = stores.set.bind(stores);
     stores.set = (name, content) => {

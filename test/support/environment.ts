@@ -1,4 +1,4 @@
-/** With what environment a process was started. Only on Linux. */
+/** The environment that a process was started with. Linux only. */
 import { readFileSync } from 'node:fs';
 
 export function environmentOf(pid: number): Readonly<Record<string, string>> {

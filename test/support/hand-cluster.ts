@@ -1,7 +1,7 @@
 /**
- * Three replicas in this process whose time, network and disks a test moves by hand. They are the real
- * Replica with a daemon's settings, on memory disks. For tests of situations that take hours, or that need an
- * unlikely order of events.
+ * Three in-process replicas whose time, network and disks a test steps manually. They are the real Replica with the
+ * daemon's settings, on in-memory disks. Used to test situations that would take hours, or that need an unlikely order
+ * of events.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, type CommandResult, encodeCommand, type Request, type Response } from '@kvd/protocol';
@@ -11,7 +11,7 @@ import { connectAll, type OpenedReplica, openReplica, REPLICAS } from './open-re
 const WALL_MS = 1_700_000_000_000;
 const TIMEOUT_MS = 60_000;
 const ROUNDS_MAX = 10_000;
-/** With so much on its way, a link is late. */
+/** A link with this many bytes in flight counts as congested (`isLate()`). */
 const LATE_BYTES = 64 * 1024;
 
 export interface Member extends OpenedReplica {
@@ -27,11 +27,11 @@ interface Frame {
   readonly bytes: Uint8Array;
 }
 
-/** A link of limited speed in one direction. */
+/** One direction of a link with limited bandwidth. */
 interface SlowLink {
   readonly bytesPerS: number;
   readonly frames: Frame[];
-  /** Bytes already passed of the first waiting frame. */
+  /** Bytes of the first queued frame that have already been transmitted. */
   passed: number;
 }
 
@@ -42,7 +42,7 @@ export interface Answer {
 
 export class HandCluster {
   nowMs = WALL_MS;
-  /** Called with each frame on its way; returns the frame to deliver. */
+  /** Called with each frame in flight; returns the frame to deliver. */
   onFrame: (to: ReplicaId, frame: Uint8Array) => Uint8Array = (_to, frame) => frame;
   private readonly members = new Map<ReplicaId, Member>();
   private readonly cut = new Set<string>();
@@ -57,7 +57,7 @@ export class HandCluster {
     for (const id of REPLICAS) cluster.members.set(id, await cluster.open(id));
     connectAll(cluster.members.values());
     cluster.until(() => cluster.leaders().length > 0);
-    // Founding needs all three replicas; this lets each of them learn that it is done.
+    // Bootstrap needs all three replicas; this gives each of them time to learn that it is complete.
     cluster.pass(1_000);
     return cluster;
   }
@@ -66,7 +66,7 @@ export class HandCluster {
     return this.members.get(id) as Member;
   }
 
-  /** Those of the given replicas that lead and are ready. */
+  /** Those of the given replicas that are leaders and ready. */
   leaders(of: readonly ReplicaId[] = REPLICAS): ReplicaId[] {
     return of.filter((id) => {
       const { role, ready } = this.at(id).replica.status();
@@ -105,7 +105,10 @@ export class HandCluster {
     return answer;
   }
 
-  /** Waits for the answer and returns its result. @throws Error if the answer is an error */
+  /**
+   * Waits for the response and returns its result.
+   * @throws Error if the response is an error
+   */
   done(answer: Answer, ids: readonly ReplicaId[] = REPLICAS): CommandResult {
     this.until(() => answer.response !== null, ids);
     const { response } = answer;
@@ -113,7 +116,7 @@ export class HandCluster {
     return response.result;
   }
 
-  /** Lets `ms` pass, in ticks, for the given replicas. The others sleep. */
+  /** Advances time by `ms`, in ticks, for the given replicas. The others receive no ticks. */
   pass(ms: number, ids: readonly ReplicaId[] = REPLICAS): void {
     for (let passed = 0; passed < ms; passed += this.options.tickMs) {
       this.nowMs += this.options.tickMs;
@@ -123,7 +126,7 @@ export class HandCluster {
     }
   }
 
-  /** Lets time pass until `isSo`. */
+  /** Advances time until `isSo` is true. */
   until(isSo: () => boolean, ids: readonly ReplicaId[] = REPLICAS): void {
     for (let ticks = 0; !isSo(); ticks += 1) {
       if (ticks > ROUNDS_MAX) throw new Error(`the condition is still false after ${ROUNDS_MAX} ticks`);
@@ -131,7 +134,7 @@ export class HandCluster {
     }
   }
 
-  /** Delivers all frames and completes all writes, and what they cause, without letting time pass. */
+  /** Delivers all frames and completes all writes, including those that they cause, without advancing time. */
   settle(): void {
     for (let rounds = 0; ; rounds += 1) {
       if (rounds > ROUNDS_MAX) throw new Error(`the replicas still send or write after ${ROUNDS_MAX} rounds`);

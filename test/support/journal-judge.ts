@@ -1,4 +1,7 @@
-/** Judges what clients saw of a journal: each entry is there once, under the number that its writer was told. */
+/**
+ * Invariant check for what clients read from a journal: each entry appears once, at the index that was returned to its
+ * writer.
+ */
 
 export interface Seen {
   readonly index: number;
@@ -6,13 +9,13 @@ export interface Seen {
 }
 
 export interface Writes {
-  /** The number that a writer was told, by the entry. No two entries are the same. */
+  /** The index that was returned to the writer, by entry text. Entry texts are unique. */
   readonly acknowledged: ReadonlyMap<string, number>;
-  /** Entries whose writer does not know whether they are there. */
+  /** Entries whose append has an unknown outcome. */
   readonly open: ReadonlySet<string>;
 }
 
-/** What is wrong with the journal as a reader saw it from its first entry on. Empty: nothing. */
+/** Returns the violations in a journal that was read from its first entry. Empty if there are none. */
 export function whatIsWrong(seen: readonly Seen[], { acknowledged, open }: Writes): readonly string[] {
   const wrong: string[] = [];
   const found = new Map<string, number>();

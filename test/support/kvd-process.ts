@@ -1,6 +1,6 @@
 /**
- * Starts real kvd processes for tests, sends them HTTP requests and ends them. Waits are for events, never
- * for a fixed time.
+ * Starts real kvd processes for tests, sends them HTTP requests and stops them. Waits are for events, never for a fixed
+ * time.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -15,7 +15,7 @@ export function peersOf(ports: readonly number[]): string {
 
 export class KvdProcess {
   readonly child: ChildProcess;
-  /** Resolves with the exit code or the signal when the process ends. */
+  /** Resolves with the exit code or the signal when the process exits. */
   readonly ended: Promise<number | string>;
   stdout = '';
   stderr = '';
@@ -41,7 +41,10 @@ export class KvdProcess {
     t.teardown(() => this.kill('SIGKILL'));
   }
 
-  /** Waits for the ready line. @throws Error with the output on stderr if kvd ends first */
+  /**
+   * Waits for the ready line.
+   * @throws Error with the output on stderr if kvd exits first
+   */
   async ready(): Promise<this> {
     const ended = this.ended.then((status) => {
       throw new Error(`kvd ended with ${status}: ${this.stderr}`);
@@ -63,7 +66,10 @@ export class KvdProcess {
   }
 }
 
-/** Repeats `isSo` until it is true. @throws Error naming `what` after a minute */
+/**
+ * Polls `isSo` until it is true.
+ * @throws Error naming `what` after a minute
+ */
 export async function until(
   isSo: () => boolean | Promise<boolean>,
   what: string,
@@ -82,7 +88,7 @@ export interface Reply {
   readonly headers: Headers;
 }
 
-/** Sends a request. The reply has status 0 if there was no answer. */
+/** Sends a request. The reply has status 0 if there was no response. */
 export async function http(
   port: number,
   method: string,

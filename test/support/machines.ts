@@ -20,7 +20,7 @@ export interface Typed {
   readonly output: string;
 }
 
-/** All machines that a text names. */
+/** Simulates all machines whose addresses appear in a text. */
 export class Machines {
   private readonly daemons = new Map<string, ChildProcess>();
   private readonly ports = new Map<string, number>();
@@ -61,7 +61,7 @@ export class Machines {
     rmSync(this.diskOf(machine), { recursive: true });
   }
 
-  /** Waits until the machine's daemon ends. Resolves with its exit code or signal. */
+  /** Waits until the machine's daemon exits. Resolves with its exit code or signal. */
   async ended(machine: string): Promise<number | string | null> {
     const child = this.daemons.get(machine);
     if (child === undefined) throw new Error(`nothing runs on ${machine}`);

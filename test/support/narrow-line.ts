@@ -1,4 +1,4 @@
-/** A proxy to a port on loopback that carries a limited number of bytes a second in each direction. */
+/** A bandwidth-limiting proxy to a loopback port. The limit, in bytes per second, applies to each direction. */
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 import type { AddressInfo } from 'node:net';

@@ -1,6 +1,6 @@
 /**
- * Opens one of three replicas in this process: the real Replica on the real log and state, over a memory
- * disk. The caller connects it to network and time.
+ * Opens one of three in-process replicas: the real Replica on the real log and state, over an in-memory disk. The
+ * caller supplies the network and the clock.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import type { KvdOptions } from '@kvd/kvd';
@@ -11,10 +11,10 @@ import { seededRandom } from './random.js';
 
 export const REPLICAS: readonly ReplicaId[] = [1, 2, 3];
 
-/** How a replica reaches its network and learns that writes are done. */
+/** How a replica reaches its network and is notified of completed writes. */
 export interface Wiring {
   readonly send: Transport['send'];
-  /** Absent: no link is ever late. */
+  /** If absent, no link is ever congested. */
   readonly isLate?: Transport['isLate'];
   readonly sendAhead?: Transport['sendAhead'];
   readonly arriving: Transport['arriving'];
@@ -77,7 +77,7 @@ export async function openReplica(
   return { identity, replica, state: state as KvState, disk };
 }
 
-/** Tells each replica that it is connected to each other one. */
+/** Notifies each replica that it is connected to every other one. */
 export function connectAll(members: Iterable<Pick<OpenedReplica, 'identity' | 'replica'>>): void {
   const all = [...members];
   for (const { replica } of all)

@@ -1,22 +1,22 @@
 /**
- * Hands out ports for the processes that tests start. Test files run in parallel: a port that was free a
- * moment ago may be taken by another test's replica before ours listens on it.
+ * Allocates ports for the processes that tests start. Test files run in parallel, so a port that was free a moment ago
+ * may be taken by another test's replica before ours listens on it.
  *
- * Ports are therefore claimed in blocks. The process that listens on the first port of a block owns the other
- * ports until it ends.
+ * Ports are therefore claimed in blocks. The process that listens on the first port of a block owns the other ports
+ * until it exits.
  */
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:net';
 
-/** Above the ports that drills use, below those that the system hands out. */
+/** Above the ports that drills use, below the system's ephemeral port range. */
 const FIRST_PORT = 30_000;
 const BLOCKS = 86;
 const BLOCK_PORTS = 32;
 
-/** Ports of this process's block that are not handed out yet. */
+/** Ports of this process's block that have not been allocated yet. */
 let left: number[] = [];
 
-/** Returns `count` consecutive ports that nobody listens on and that no other test gets. */
+/** Returns `count` consecutive ports that are not in use and that no other test gets. */
 export async function freePorts(count: number): Promise<number[]> {
   if (count >= BLOCK_PORTS) throw new Error(`${count} ports are more than a block has`);
   while (left.length < count) left = await claimBlock();

@@ -1,5 +1,6 @@
 /**
- * A small seeded random generator, which makes failures repeatable: KVD_TEST_SEED=… repeats a run's choices.
+ * A small seeded random number generator, which makes failures reproducible: KVD_TEST_SEED=… reproduces a run's
+ * choices.
  */
 
 export function testSeed(): number {

@@ -1,4 +1,4 @@
-/** The JavaScript that the README and the pages of the manual show, as programs that can run. */
+/** Extracts the JavaScript examples of the README and the manual as runnable programs. */
 import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { transform } from 'esbuild';
@@ -11,7 +11,7 @@ export interface ShownProgram {
   readonly prints: RegExp;
 }
 
-/** What the programs of some pages print. The others only have to end well. */
+/** Expected output of the programs of some pages. The others only have to exit successfully. */
 const PRINTS: Readonly<Record<string, RegExp>> = {
   'README.md': /^hello, ann\n$/,
   'TUTORIAL.md': /^open\nnow closed\nmine\nbaked bread\nstill here\n$/,
@@ -23,7 +23,7 @@ const PRINTS: Readonly<Record<string, RegExp>> = {
   'LOCKS.md': /^10\.0\.0\.1:81 \d+\n$/,
 };
 
-/** @param addressOf where a replica is, by its number; on the pages, replica 1 is 127.0.0.1:15000 */
+/** @param addressOf returns the address of a replica by its number; in the manual, replica 1 is 127.0.0.1:15000 */
 export async function shownPrograms(addressOf: (replica: number) => string): Promise<ShownProgram[]> {
   const manual = readdirSync(path.join(root, 'docs')).filter((name) => name.endsWith('.md'));
   const programs: ShownProgram[] = [];
@@ -40,8 +40,8 @@ export async function shownPrograms(addressOf: (replica: number) => string): Pro
 }
 
 /**
- * All JavaScript of a page as one program: the names that one block imports are there for the next. `kv` is the
- * client that the page connects, or one that is connected here.
+ * Combines all JavaScript blocks of a page into one program: names that one block imports are available to the next.
+ * `kv` is the client that the page connects, or one that is connected here.
  */
 function programOf(page: string): string {
   const blocks = [...page.matchAll(/^```[jt]s\n([^]*?)^```$/gm)].map(([, block = '']) => block);

@@ -38,8 +38,7 @@ export function tapeTest(parent: Test, count: AssertionCount): (name: string, ru
 }
 
 /**
- * Passes on the name alone. The suite gives more arguments, which tape ignores but tap would take for
- * options.
+ * Passes on only the name. The suite supplies more arguments, which tape ignores but tap would interpret as options.
  */
 function named(name: string | undefined): string {
   return name ?? '(unnamed assertion)';

@@ -1,4 +1,4 @@
-/** Runs programs on a terminal of their own, made by script(1). */
+/** Runs programs on their own pseudo-terminal, created by script(1). */
 import { spawn, spawnSync } from 'node:child_process';
 import type { Test } from 'tap';
 
@@ -18,7 +18,7 @@ export interface Terminal {
   readonly ended: Promise<number | null>;
 }
 
-/** @param argv program and arguments, without blanks */
+/** @param argv program and arguments, without spaces */
 export function onTerminal(
   t: Test,
   argv: readonly string[],

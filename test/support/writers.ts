@@ -1,7 +1,7 @@
 /**
- * Clients that write while a test breaks things, and a check afterwards that every acknowledged write can be
- * read from every replica and none was applied twice. Each writer has its own keys and writes a new value
- * each time, so a key's version is the number of times it was written.
+ * Clients that write while a test injects faults, and a final check that every acknowledged write can be read from
+ * every replica and that none was applied twice. Each writer has its own keys and writes a new value each time, so a
+ * key's version is the number of times it was written.
  */
 import { connect, type KvdClient, KvdError } from '@kvd/client';
 import type { Test } from 'tap';
@@ -31,7 +31,7 @@ export class Writers {
   constructor(
     private readonly cluster: TestCluster,
     count: number,
-    /** Pause of each writer between two writes. Long tests set it to spare the processor. */
+    /** Pause of each writer between two writes. Long tests set it to save CPU. */
     private readonly pauseMs = 0,
   ) {
     for (let writer = 0; writer < count; writer++) this.loops.push(this.write(writer));
@@ -64,7 +64,7 @@ export class Writers {
     return counts;
   }
 
-  /** Reads every key through each of these replicas in turn. Returns a sentence for each wrong key. */
+  /** Reads every key through each of these replicas in turn. Returns a message for each wrong key. */
   async audit(ids: readonly number[] = this.cluster.ids): Promise<string[]> {
     const wrong: string[] = [];
     for (const id of ids) {
@@ -133,7 +133,7 @@ export async function assertNothingLost(
   t.match(await cluster.waitSameState(ids), /^[0-9a-f]{16}$/, 'all these replicas have the same state hash');
 }
 
-/** Lets a running load go on for `ms`. Not for waiting until something happens. */
+/** Lets a running load continue for `ms`. Do not use it to wait for a condition. */
 export function letRun(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }

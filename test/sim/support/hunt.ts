@@ -1,4 +1,4 @@
-/** Tests that a planted bug is found, and prints how soon. */
+/** Tests that a planted bug is found, and prints how many seeds and how much CPU time that took. */
 import { type Bug, hunt } from '@kvd/sim';
 import type { Test } from 'tap';
 import { say } from './say.js';

@@ -12,7 +12,8 @@ import { useUntilAborted } from '../parts/hooks.js';
 import { sleep } from '../state/cluster.js';
 import { go, hasNavigated, hrefOf, wasOf } from '../state/route.js';
 import { atRevision, readEntry } from './entry.js';
-import { type Row, FolderList, hasKeys } from './folder-listing.js';
+import type { FolderList } from './folder-listing.js';
+import { type Row, hasKeys } from './folder-listing.js';
 
 const ROW_HEIGHT = 32;
 const OVERSCAN_ROWS = 12;

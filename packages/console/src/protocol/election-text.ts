@@ -1,6 +1,6 @@
 /** Describes the course of an election in sentences. Pure function. */
 import { clock, shortTime } from '../parts/format.js';
-import { ElectionColumn } from './board.js';
+import type { ElectionColumn } from './board.js';
 
 /**
  * `voters` is the number of voting replicas; the board may show others too. `leader` is the current leader, if known.

@@ -1,6 +1,7 @@
 /** Reads the lines of `GET /v1/slots` into the board of slots that the console shows. */
 import { STAGES } from './step.js';
-import { type Cell, Board } from './board.js';
+import type { Board } from './board.js';
+import { type Cell } from './board.js';
 
 export interface SlotLine {
   readonly slot: number;

@@ -3,7 +3,8 @@ import type { WebSocket } from 'ws';
 import { fromJson } from '../codec/message-json.js';
 import type { Caller } from '../ports.js';
 import type { StreamMethod } from '../services/method.js';
-import { asStatus, StatusError } from '../services/status.js';
+import type { StatusError } from '../services/status.js';
+import { asStatus } from '../services/status.js';
 import { messagesIn, streamResponse, streamError } from './json-messages.js';
 
 /** Backpressure: while more than this is unread, the server stops reading from the client. */

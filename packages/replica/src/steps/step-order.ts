@@ -15,6 +15,8 @@ import {
   ClockShifts,
 } from './happens-before.js';
 
+export type { ReportedStep };
+
 /** `at` is on a clock common to all replicas, and later than every step that led to this one. */
 export type Ordered<S extends ReportedStep> = S & {
   /** True if the cause of this step was not reported: its report is late, or was lost. */

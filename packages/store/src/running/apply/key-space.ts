@@ -6,7 +6,7 @@
 import { isSystemKey, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
 import type { TakenRevision } from '@kvd/replica';
 import { compareText, keyBytes } from '../../bytes/bytes.js';
-import { Hash64 } from '../../bytes/content-hash.js';
+import type { Hash64 } from '../../bytes/content-hash.js';
 import type { OrderedStore } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
 import { HistoryBuffer } from '../history/history-buffer.js';

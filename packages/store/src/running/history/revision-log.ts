@@ -16,7 +16,8 @@ import {
   revisionKey,
   type RevisionPart,
 } from './history-records.js';
-import { EventList, largeRecords } from './large-revisions.js';
+import type { EventList } from './large-revisions.js';
+import { largeRecords } from './large-revisions.js';
 
 const FIRST_BYTES = 4 * 1024;
 

@@ -5,7 +5,7 @@ import type { HistoryLayer, HistoryRecords } from '../history/history-buffer.js'
 import { storedOf } from './kv-record.js';
 import { generationPrefix, kvKey, type StateHead, stateKey } from './state-records.js';
 import { hasNewValue, valueOp } from './out-of-line-values.js';
-import { Layer, WriteBack } from './write-back.js';
+import type { Layer, WriteBack } from './write-back.js';
 
 /** The number of operations generated in one event loop turn, which takes a fraction of a millisecond. */
 const PAGE_OPS = 256;

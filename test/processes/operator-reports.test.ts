@@ -1,4 +1,4 @@
-/** What operators are told by `kvctl status`, the console and the metrics, on real processes. */
+/** What `kvctl status`, the console and the metrics report to operators, on real processes. */
 import { randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -28,13 +28,13 @@ async function metric(cluster: TestCluster, id: number, start: string): Promise<
   );
 }
 
-test('a state that was rebuilt while its replica ran is told until somebody has looked', async (t) => {
+test('a state that was rebuilt while its replica ran is reported until the repairs file is deleted', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const value = randomBytes(20_000);
   await fetch(`http://${cluster.address(1)}/v1/kv/large`, { method: 'PUT', body: value });
   await cluster.waitSameState();
-  // After a start the value is in a table on the disk, and not in memory.
+  // After a restart the value is in a table file on disk, and not in memory.
   await cluster.stop(3);
   await cluster.restart(3);
   await until(() => cluster.log(3).includes('state-scrubbed'), 'the check after the start');
@@ -60,7 +60,7 @@ test('a state that was rebuilt while its replica ran is told until somebody has 
     id: 3,
     repairs: [{ part: 'state' }],
   });
-  await t.test('the console tells it at another replica', { skip: NO_BROWSER }, async (t) => {
+  await t.test('the console of another replica reports the repair', { skip: NO_BROWSER }, async (t) => {
     const page = await openConsole(await openBrowser(t), Number(cluster.address(1).split(':')[1]));
     await page.getByText(TOLD).waitFor();
     t.pass('it is shown');
@@ -68,7 +68,7 @@ test('a state that was rebuilt while its replica ran is told until somebody has 
 
   await cluster.stop(3);
   await cluster.restart(3);
-  // The start may find the damaged table again, and add a note.
+  // The restart may find the corrupted table again, and add another repair record.
   t.match(
     jsonLines(await kvctl(cluster, 1, '-o', 'json', 'status'))[2],
     { repairs: [{ reason: /^the state failed/ }] },
@@ -79,8 +79,8 @@ test('a state that was rebuilt while its replica ran is told until somebody has 
   t.notMatch((await kvctl(cluster, 1, 'status')).stdout, TOLD);
 });
 
-test('a leader is moved only to who can lead, and planned moves are no elections', async (t) => {
-  // No leader is given up because the machine is busy.
+test('leadership is transferred only to a replica that has caught up, and transfers are not counted as elections', async (t) => {
+  // A long election timeout, so that a busy machine does not cause a leader change.
   const cluster = await startCluster({ replicas: 3, flags: ['--election-timeout-ms', '3000'] });
   t.teardown(() => cluster.close());
   const won = async (ids: readonly number[]): Promise<number> =>
@@ -117,7 +117,7 @@ test('a leader is moved only to who can lead, and planned moves are no elections
   await until(async () => (await won([first, third])) > others, 'a leader that was lost to be counted');
 });
 
-test('the leader of a cluster of one cannot be moved', async (t) => {
+test('leadership cannot be transferred in a cluster of one', async (t) => {
   const cluster = await startCluster({ replicas: 1 });
   t.teardown(() => cluster.close());
   t.match(await kvctl(cluster, 1, 'member', 'move-leader'), {

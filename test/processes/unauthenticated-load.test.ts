@@ -1,4 +1,7 @@
-/** Nobody without a right, and nobody with a small one, keeps others from their work. */
+/**
+ * Resource isolation: neither an unauthenticated client nor a token with few permissions can deny service to other
+ * clients.
+ */
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { connect as dial, type Socket } from 'node:net';
@@ -48,7 +51,7 @@ async function statusOfPut(id: number): Promise<number> {
   return answer.status;
 }
 
-t.test('requests that never end take no place of others', async (t) => {
+t.test('requests whose bodies never arrive do not block other requests', async (t) => {
   for (const token of ['', reader]) {
     const sockets = await Promise.all(Array.from({ length: 1_040 }, () => beginPut(2, token)));
     t.equal(await statusOfPut(2), 200, token === '' ? 'strangers' : 'a token that may only read');
@@ -56,7 +59,7 @@ t.test('requests that never end take no place of others', async (t) => {
   }
 });
 
-t.test('a stranger is refused before its body is read', async (t) => {
+t.test('an unauthenticated request is rejected before its body is read', async (t) => {
   const socket = await beginPut(1);
   const [answer] = (await once(socket, 'data')) as [Buffer];
   t.match(answer.toString(), /^HTTP\/1\.1 401 /);
@@ -65,37 +68,41 @@ t.test('a stranger is refused before its body is read', async (t) => {
 });
 
 const isLinux = process.platform === 'linux';
-t.test('a token with many connections leaves room, and they end with it', { skip: !isLinux }, async (t) => {
-  const program = path.join(t.testdir(), 'kvd.cjs');
-  const limit = `execFileSync('prlimit', ['--nofile=300', '--pid', String(process.pid)]);`;
-  writeFileSync(
-    program,
-    `const { execFileSync } = require('node:child_process');\n${limit}\nrequire(${JSON.stringify(kvdBin)});\n`,
-  );
-  const small = await startCluster({ replicas: 1, programOf: () => program });
-  t.teardown(() => small.close());
-  const root = await secretOf(['auth', 'enable'], '', small);
-  const many = await secretOf(['token', 'create', 'many', '--read', 'a/'], root, small);
-  const [host = '', port = ''] = small.address(1).split(':');
-  const sockets: Socket[] = [];
-  const ended: Promise<unknown>[] = [];
-  for (let i = 0; i < 250; i += 1) {
-    const socket = dial(Number(port), host);
-    socket.on('error', () => undefined);
-    ended.push(once(socket, 'close'));
-    sockets.push(socket);
-    socket.write(`GET /v1/kv/a%2F1 HTTP/1.1\r\nHost: kvd\r\nAuthorization: Bearer ${many}\r\n\r\n`);
-    await Promise.race([once(socket, 'data'), ended[i]]);
-  }
-  t.ok(sockets.filter(({ destroyed }) => !destroyed).length > 100, 'it may have most places');
-  const revoked = await runProgram(kvctlBin, ['token', 'revoke', 'many', '-e', small.endpoints.join(',')], {
-    env: { KVCTL_TOKEN: root },
-  });
-  t.match(revoked, { code: 0 }, 'and the admin gets in');
-  await Promise.all(ended);
-});
+t.test(
+  'a token with many connections leaves capacity for the admin, and revoking it closes them',
+  { skip: !isLinux },
+  async (t) => {
+    const program = path.join(t.testdir(), 'kvd.cjs');
+    const limit = `execFileSync('prlimit', ['--nofile=300', '--pid', String(process.pid)]);`;
+    writeFileSync(
+      program,
+      `const { execFileSync } = require('node:child_process');\n${limit}\nrequire(${JSON.stringify(kvdBin)});\n`,
+    );
+    const small = await startCluster({ replicas: 1, programOf: () => program });
+    t.teardown(() => small.close());
+    const root = await secretOf(['auth', 'enable'], '', small);
+    const many = await secretOf(['token', 'create', 'many', '--read', 'a/'], root, small);
+    const [host = '', port = ''] = small.address(1).split(':');
+    const sockets: Socket[] = [];
+    const ended: Promise<unknown>[] = [];
+    for (let i = 0; i < 250; i += 1) {
+      const socket = dial(Number(port), host);
+      socket.on('error', () => undefined);
+      ended.push(once(socket, 'close'));
+      sockets.push(socket);
+      socket.write(`GET /v1/kv/a%2F1 HTTP/1.1\r\nHost: kvd\r\nAuthorization: Bearer ${many}\r\n\r\n`);
+      await Promise.race([once(socket, 'data'), ended[i]]);
+    }
+    t.ok(sockets.filter(({ destroyed }) => !destroyed).length > 100, 'it may have most places');
+    const revoked = await runProgram(kvctlBin, ['token', 'revoke', 'many', '-e', small.endpoints.join(',')], {
+      env: { KVCTL_TOKEN: root },
+    });
+    t.match(revoked, { code: 0 }, 'and the admin gets in');
+    await Promise.all(ended);
+  },
+);
 
-t.test('a token that may only read cannot use up the sessions of all', async (t) => {
+t.test('a read-only token cannot exhaust the sessions of other tokens', async (t) => {
   const codes = [...(await openSessions(reader, 10_050)), ...(await openSessions(reader, 10_050))];
   t.ok(codes.includes('KVD_OVERLOADED'), 'it has all that there were');
   const client = await connect({ endpoints: cluster.endpoints, token: admin, timeoutMs: 60_000 });
@@ -104,7 +111,7 @@ t.test('a token that may only read cannot use up the sessions of all', async (t)
   t.equal(await statusOfPut(3), 200);
 });
 
-/** Opens sessions as a client does before its first change. Returns the codes of the errors. */
+/** Opens sessions as a client does before its first write. Returns the error codes. */
 async function openSessions(token: string, count: number): Promise<string[]> {
   const headers = { authorization: `Bearer ${token}` };
   const socket = dialWebSocket(cluster.address(1), '/client', { headers }, null);

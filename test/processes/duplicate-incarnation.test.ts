@@ -1,4 +1,6 @@
-/** Two processes that run on copies of one data directory, as after a copied machine (S5). */
+/**
+ * Duplicate incarnations: two processes that run on copies of one data directory, as after a machine is cloned (S5).
+ */
 import { cpSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'tap';
@@ -6,10 +8,10 @@ import { kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 import { KvdProcess, status, until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
 
-/** The members of a slot govern from so many slots later on. */
+/** A configuration takes effect this many slots after the slot in which it is chosen. */
 const ALPHA = 256;
 
-test('two processes on copies of one directory have no vote, and the one that is left gets it back', async (t) => {
+test('two processes on copies of one directory both stop voting, and the remaining one votes again after the other exits', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   await cluster.stop(3);
