@@ -1,5 +1,5 @@
 /**
- * The write-ahead log (WAL), which makes the log's writes durable (ARCHITECTURE, "The write-ahead file"). A small write
+ * The write-ahead log (WAL), which makes the log's writes durable (ARCHITECTURE, "The write-ahead log"). A small write
  * goes to the WAL file (wal-file.ts) and is buffered in memory. The next write that does not fit triggers a
  * checkpoint: the database receives it and all buffered writes in one synced batch. That ends a round, and the next one
  * begins at the start of the file.
