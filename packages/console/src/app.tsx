@@ -1,4 +1,4 @@
-/** The console's application shell: the header, the login form, page-wide notices, and the view selected by the URL. */
+/** The console's application shell: the header, the login form, and the view selected by the URL. */
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { ClusterView } from './cluster/cluster-view.js';

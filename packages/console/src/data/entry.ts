@@ -1,4 +1,4 @@
-/** Reads one key (`GET /v1/kv`) and watches keys for changes (`GET /v1/watch`). */
+/** Reads one key (`GET /v1/kv`). */
 import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
 import { allLines } from '../api/streams.js';
 

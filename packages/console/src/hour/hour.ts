@@ -1,6 +1,5 @@
 /**
- * Aggregates the last hour of metrics and incidents from all replicas (`GET /v1/hour`) into chart series and
- * descriptions. Pure functions.
+ * Aggregates the last hour of metrics from all replicas (`GET /v1/hour`) into chart series. Pure functions.
  */
 import type { PastProblem } from './incidents.js';
 

@@ -1,6 +1,5 @@
 /**
- * A protocol step of a replica, as reported by `GET /v1/live` and by the simulator's trace files (LIVE.md), and its
- * human-readable description.
+ * A protocol step of a replica, as reported by `GET /v1/live` and by the simulator's trace files (LIVE.md).
  */
 
 export interface Step {

@@ -1,4 +1,4 @@
-/** Serves /v1/kv and /v1/txn: reads and writes of single keys, conditional or not, and the deletion of a prefix. */
+/** Serves /v1/kv: reads and writes of single keys, conditional or not, and the deletion of a prefix. */
 import {
   type Compare,
   type Entry,

@@ -1,4 +1,4 @@
-/** Reads a command's type, session and required cluster version without fully decoding it, and replaces its origin. */
+/** Reads a command's type, session and required cluster version without fully decoding it. */
 import { PRINCIPAL_BYTES_MAX, REASON_BYTES_MAX } from '../limits.js';
 import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import {

@@ -1,7 +1,7 @@
 /**
  * Protects values that only a witness may still have (MEMBERSHIP.md, "Witnesses"). It determines through which slot
  * logs may be truncated if there is a witness (W1), and when a configuration may be proposed that has, had or gains one
- * (W3). The functions at the end let a witness refer replicas to the other members.
+ * (W3).
  */
 import { type Configuration, hasWitness, type Member, memberOf, type PaxosNode, type Slot } from '@kvd/paxos';
 import type { ProgressTracker } from './progress-tracker.js';

@@ -1,6 +1,6 @@
 /**
  * Builds pages of history. The base class, shared by forward and backward reads, collects the events in a key range
- * together with the keys' values. The backward reader follows it.
+ * together with the keys' values.
  */
 import {
   type Entry,
