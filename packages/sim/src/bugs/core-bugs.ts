@@ -105,7 +105,7 @@ export const CORE_BUGS: readonly Bug[] = [
     name: 'first-page-is-all',
     title: 'a promise counts when its first page has arrived',
     scenario: 'two-leaders',
-    seed: 9,
+    seed: 64,
     ...withMappedInput((input) =>
       input.type === 'message' && input.message.type === 'promise'
         ? { ...input, message: { ...input.message, throughSlot: null } }

@@ -77,7 +77,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'limit-exceeded',
     title: 'the limit of a queue counts each revision by itself',
     scenario,
-    seed: 39,
+    seed: 5,
     ...inClass(dispatcherOf, 'deal', (deal) => (draft, queue, ...rest) => {
       queue.begun = [];
       deal(draft, queue, ...rest);
@@ -87,7 +87,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'schedule-missed',
     title: 'a schedule moves on without adding its job',
     scenario,
-    seed: 15,
+    seed: 3,
     ...inClass(dispatcherOf, 'settle', (settle) => (changes, ...rest) => {
       const isRun = changes[0]?.key.includes('/schedule/') === true;
       return settle(isRun ? changes.slice(0, 1) : changes, ...rest);
@@ -97,14 +97,14 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'unstarted-attempt-counted',
     title: 'a job that its worker never started loses an attempt when the worker is gone',
     scenario,
-    seed: 1,
+    seed: 5,
     ...inClass(dispatcherOf, 'requeue', (requeue) => (draft, queue, id) => requeue(draft, queue, id, true)),
   },
   {
     name: 'neighbour-blamed',
     title: 'every job of a worker that is gone is treated as if it had run alone',
     scenario,
-    seed: 1,
+    seed: 5,
     ...inClass(
       dispatcherOf,
       'recordCrash',
@@ -115,7 +115,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'job-inherits-keys',
     title: 'a job that replaces another one in the same transaction inherits its attempts and steps',
     scenario,
-    seed: 1,
+    seed: 31,
     ...inClass(
       dispatcherOf,
       'settle',
