@@ -3,7 +3,14 @@
  * so it has no index that could become stale.
  */
 import { STRICT_QUEUES_LEVEL } from '@kvd/protocol';
-import { type PlainEntry, type PlainEvent, recordIn, type Versions, whole } from './versions.js';
+import {
+  doneRecordIn,
+  type PlainEntry,
+  type PlainEvent,
+  recordIn,
+  type Versions,
+  whole,
+} from './versions.js';
 import { digits, putEntry } from './plain-txn.js';
 
 export interface PlainMoment {
@@ -80,7 +87,7 @@ export class PlainQueues {
       this.put(`${queue}ready/${order}`, id);
     }
     const over = this.keys(`${queue}done/`)
-      .map((key) => ({ key, untilMs: Number(recordIn(this.get(key)?.value)['untilMs']) }))
+      .map((key) => ({ key, untilMs: Number(doneRecordIn(this.get(key)?.value)['untilMs']) }))
       .filter(({ untilMs }) => untilMs <= wallMs)
       .sort((a, b) => a.untilMs - b.untilMs || (a.key < b.key ? -1 : 1));
     for (const { key } of over) {

@@ -13,6 +13,7 @@ import {
   type WatchRequest,
 } from '@kvd/protocol';
 import {
+  doneRecordIn,
   type PlainEntry,
   type PlainEvent,
   type PlainRange,
@@ -170,7 +171,7 @@ function enqueue(
   if (isStrict && branch.added.has(jobOf(name))) return { type: 'enqueued', id: name, added: false };
   const doneKey = `${prefix}done/${utf8(name)}`;
   const done = (isStrict ? changed.get(doneKey) : null) ?? versions.get(doneKey);
-  const { keepMs: keptMs, endMs } = recordIn(done?.value);
+  const { keepMs: keptMs, endMs } = doneRecordIn(done?.value);
   const isOver = call.level >= JOBS_LEVEL && (keptMs === 0 || Number(endMs) + Number(keptMs) <= call.wallMs);
   if (present(branch, jobOf(name)) !== null && !isOver) return { type: 'enqueued', id: name, added: false };
   const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = terms ?? {};

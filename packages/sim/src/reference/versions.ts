@@ -24,6 +24,12 @@ export function recordIn(value: string | undefined): Readonly<Record<string, unk
   }
 }
 
+/** The fields of a key `done`, without the result. That is opaque bytes, and need not be JSON. */
+export function doneRecordIn(value: string | undefined): Readonly<Record<string, unknown>> {
+  const at = value?.indexOf(',"result":') ?? -1;
+  return recordIn(at < 0 ? value : `${value?.slice(0, at)}}`);
+}
+
 /** Returns the field if it is a non-negative integer, otherwise 0. */
 export function whole(field: unknown): number {
   return typeof field === 'number' && Number.isSafeInteger(field) && field > 0 ? field : 0;
