@@ -82,8 +82,11 @@ const SWITCH_PROBABILITY = 0.03;
 const BOUNDS = { inFlightMax: 1e6, inFlightBytesMax: 1e12, queueMax: 1e6, queueBytesMax: 1e12 };
 const NOBODY_LISTENS = errorResponse('KVD_UNAVAILABLE', 'nobody listens');
 const SESSION_DEADLINE_MS = 600_000;
-/** The options for the Sender's internal requests. A session keep-alive may arrive late. */
-const OWN_CALL: Call = { accepts: ['KVD_SEQUENCE_FORGOTTEN'] };
+/**
+ * The options for the Sender's internal requests. A session keep-alive may arrive late. It shares its sequence number
+ * with the next mutation, which may have been fenced by then.
+ */
+const OWN_CALL: Call = { accepts: ['KVD_SEQUENCE_FORGOTTEN', 'KVD_FENCED'] };
 
 export class SimClient implements Caller, SenderHost<SimConnection> {
   isRetired = false;
