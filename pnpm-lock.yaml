@@ -73,6 +73,22 @@ importers:
         specifier: npm:typescript@~7.1.2
         version: typescript@7.1.2
 
+  packages/bench:
+    dependencies:
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../client
+      cli-progress:
+        specifier: ^3.12.0
+        version: 3.12.0
+      cli-table3:
+        specifier: ^0.6.5
+        version: 0.6.5
+    devDependencies:
+      '@types/cli-progress':
+        specifier: ^3.11.6
+        version: 3.11.6
+
   packages/checker: {}
 
   packages/client:
@@ -111,6 +127,39 @@ importers:
         specifier: ^1.6.32
         version: 1.6.32
 
+  packages/directory:
+    dependencies:
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+      '@kvd/replica':
+        specifier: workspace:*
+        version: link:../replica
+      '@kvd/state':
+        specifier: workspace:*
+        version: link:../state
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
+
+  packages/drills:
+    dependencies:
+      '@kvd/bench':
+        specifier: workspace:*
+        version: link:../bench
+      '@kvd/checker':
+        specifier: workspace:*
+        version: link:../checker
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../client
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+
   packages/embed:
     dependencies:
       '@kvd/client':
@@ -146,24 +195,30 @@ importers:
 
   packages/kvctl:
     dependencies:
+      '@kvd/bench':
+        specifier: workspace:*
+        version: link:../bench
       '@kvd/checker':
         specifier: workspace:*
         version: link:../checker
       '@kvd/client':
         specifier: workspace:*
         version: link:../client
+      '@kvd/drills':
+        specifier: workspace:*
+        version: link:../drills
       '@kvd/health':
         specifier: workspace:*
         version: link:../health
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol
-      '@kvd/store':
+      '@kvd/recovery':
         specifier: workspace:*
-        version: link:../store
-      '@kvd/trials':
+        version: link:../recovery
+      '@kvd/state':
         specifier: workspace:*
-        version: link:../trials
+        version: link:../state
       '@peculiar/x509':
         specifier: ^3.1.0
         version: 3.1.0(@peculiar/asn1-schema@3.1.1(asn1js@4.1.0))(asn1js@4.1.0)
@@ -195,6 +250,12 @@ importers:
 
   packages/kvd:
     dependencies:
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../client
+      '@kvd/directory':
+        specifier: workspace:*
+        version: link:../directory
       '@kvd/etcd':
         specifier: workspace:*
         version: link:../etcd
@@ -204,15 +265,21 @@ importers:
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol
+      '@kvd/recovery':
+        specifier: workspace:*
+        version: link:../recovery
       '@kvd/replica':
         specifier: workspace:*
         version: link:../replica
       '@kvd/socket':
         specifier: workspace:*
         version: link:../socket
-      '@kvd/store':
+      '@kvd/state':
         specifier: workspace:*
-        version: link:../store
+        version: link:../state
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
       '@kvd/transport':
         specifier: workspace:*
         version: link:../transport
@@ -294,6 +361,30 @@ importers:
         specifier: ^11.2.0
         version: 11.2.0
 
+  packages/recovery:
+    dependencies:
+      '@kvd/directory':
+        specifier: workspace:*
+        version: link:../directory
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+      '@kvd/replica':
+        specifier: workspace:*
+        version: link:../replica
+      '@kvd/state':
+        specifier: workspace:*
+        version: link:../state
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
+      level:
+        specifier: ^10.0.0
+        version: 10.0.0
+
   packages/replica:
     dependencies:
       '@kvd/paxos':
@@ -312,6 +403,12 @@ importers:
       '@kvd/checker':
         specifier: workspace:*
         version: link:../checker
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../client
+      '@kvd/directory':
+        specifier: workspace:*
+        version: link:../directory
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
@@ -321,9 +418,12 @@ importers:
       '@kvd/replica':
         specifier: workspace:*
         version: link:../replica
-      '@kvd/store':
+      '@kvd/state':
         specifier: workspace:*
-        version: link:../store
+        version: link:../state
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
 
   packages/socket:
     dependencies:
@@ -338,7 +438,7 @@ importers:
         specifier: ^8.18.2
         version: 8.18.2
 
-  packages/store:
+  packages/state:
     dependencies:
       '@kvd/paxos':
         specifier: workspace:*
@@ -349,9 +449,21 @@ importers:
       '@kvd/replica':
         specifier: workspace:*
         version: link:../replica
-      abstract-level:
-        specifier: ^3.1.1
-        version: 3.1.1
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
+
+  packages/storage:
+    dependencies:
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+      '@kvd/replica':
+        specifier: workspace:*
+        version: link:../replica
       crc-32:
         specifier: ^1.2.2
         version: 1.2.2
@@ -396,28 +508,6 @@ importers:
       '@types/ws':
         specifier: ^8.18.2
         version: 8.18.2
-
-  packages/trials:
-    dependencies:
-      '@kvd/checker':
-        specifier: workspace:*
-        version: link:../checker
-      '@kvd/client':
-        specifier: workspace:*
-        version: link:../client
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      cli-progress:
-        specifier: ^3.12.0
-        version: 3.12.0
-      cli-table3:
-        specifier: ^0.6.5
-        version: 0.6.5
-    devDependencies:
-      '@types/cli-progress':
-        specifier: ^3.11.6
-        version: 3.11.6
 
 packages:
 

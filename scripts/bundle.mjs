@@ -9,8 +9,8 @@ await bundlePrograms({
     kvd: 'packages/kvd/dist/main.js',
     kvctl: 'packages/kvctl/dist/main.js',
     'kvd-embedded': 'packages/kvd/dist/embed/main.js',
-    'verify-main': 'packages/store/dist/running/verify/verify-main.js',
-    'password-thread': 'packages/kvd/dist/passwords/password-thread.js',
+    'verify-main': 'packages/directory/dist/verify/verify-main.js',
+    'password-thread': 'packages/kvd/dist/auth/password-thread.js',
     'end-orphans': 'packages/kvctl/dist/program/end-orphans.js',
   },
 });

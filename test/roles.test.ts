@@ -5,7 +5,7 @@
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, NO_ORIGIN } from '@kvd/protocol';
 import { decodePeerFrame } from '@kvd/replica';
-import { StoreError } from '@kvd/store';
+import { StoreError } from '@kvd/storage';
 import { type Test, test } from 'tap';
 import { type Cast, startCast } from './support/cast.js';
 import type { HandCluster } from './support/hand-cluster.js';

@@ -18,16 +18,32 @@ const arrows: Record<string, readonly string[]> = {
   playground: ['sim', 'console', 'replica', 'protocol', 'paxos'],
   test: ['client', 'protocol'],
   embed: ['client', 'kvd', 'protocol'],
-  kvctl: ['protocol', 'client', 'checker', 'health', 'store', 'trials'],
-  trials: ['protocol', 'client', 'checker'],
-  kvd: ['paxos', 'protocol', 'replica', 'socket', 'store', 'transport', 'etcd'],
+  kvctl: ['protocol', 'client', 'checker', 'health', 'recovery', 'state', 'drills', 'bench'],
+  drills: ['protocol', 'client', 'checker', 'bench'],
+  bench: ['protocol', 'client'],
+  kvd: [
+    'paxos',
+    'protocol',
+    'replica',
+    'socket',
+    'client',
+    'storage',
+    'state',
+    'directory',
+    'recovery',
+    'transport',
+    'etcd',
+  ],
   etcd: ['protocol', 'replica'],
-  sim: ['paxos', 'protocol', 'replica', 'store', 'checker'],
+  sim: ['paxos', 'protocol', 'replica', 'client', 'storage', 'state', 'directory', 'checker'],
   console: ['health', 'replica'],
   level: ['protocol', 'client'],
   client: ['protocol', 'socket'],
   transport: ['paxos', 'protocol', 'replica', 'socket'],
-  store: ['paxos', 'protocol', 'replica'],
+  recovery: ['paxos', 'protocol', 'replica', 'storage', 'state', 'directory'],
+  directory: ['paxos', 'protocol', 'replica', 'storage', 'state'],
+  state: ['paxos', 'protocol', 'replica', 'storage'],
+  storage: ['paxos', 'protocol', 'replica'],
   replica: ['paxos', 'protocol'],
   socket: ['protocol'],
   protocol: [],
@@ -102,26 +118,6 @@ for (const name of packageNames()) {
     t.end();
   });
 }
-
-test('the layers of the store import only lower layers, and only through their entry points', (t) => {
-  const parts = ['index.ts', 'rescue', 'running', 'leveldb'];
-  /** Layer depth, counted from the top. Code that all layers share is the lowest, and has no entry point. */
-  const depthOf = (file: string): number => {
-    const depth = parts.indexOf(file.split('/')[3] ?? '');
-    return depth < 0 ? parts.length : depth;
-  };
-  const problems = sourceFiles('store').flatMap((file) =>
-    relativeImportsOf(file).flatMap((target) => {
-      const depth = depthOf(target);
-      const isDoor = target === `packages/store/src/${parts[depth]}/index.ts`;
-      const isAllowed =
-        depth === depthOf(file) || depth === parts.length || (depth > depthOf(file) && isDoor);
-      return isAllowed ? [] : [`${file} imports ${target}`];
-    }),
-  );
-  t.strictSame(problems, []);
-  t.end();
-});
 
 test('the cycle detector finds an import cycle', (t) => {
   const imports = { a: ['b', 'c'], b: ['c'], c: ['d'], d: ['b'] };

@@ -21,13 +21,13 @@ const PROGRAMS = {
   kvctl: 'packages/kvctl/dist/main.js',
   'kvd-embedded': 'packages/kvd/dist/embed/main.js',
   health: 'packages/kvd/dist/health.js',
-  'verify-main': 'packages/store/dist/running/verify/verify-main.js',
-  'inspect-main': 'packages/store/dist/rescue/recover/inspect-main.js',
-  'password-thread': 'packages/kvd/dist/passwords/password-thread.js',
+  'verify-main': 'packages/directory/dist/verify/verify-main.js',
+  'inspect-main': 'packages/recovery/dist/recover/inspect-main.js',
+  'password-thread': 'packages/kvd/dist/auth/password-thread.js',
   'end-orphans': 'packages/kvctl/dist/program/end-orphans.js',
-  'metronome-thread': 'packages/trials/dist/bench/metronome-thread.js',
-  'lock-holder': 'packages/trials/dist/drill/tools/lock-holder.js',
-  'shifted-clock': 'packages/trials/dist/drill/tools/shifted-clock.js',
+  'metronome-thread': 'packages/bench/dist/load/metronome-thread.js',
+  'lock-holder': 'packages/drills/dist/tools/lock-holder.js',
+  'shifted-clock': 'packages/drills/dist/tools/shifted-clock.js',
 };
 /** Packages that `lib/core.cjs` holds for all others, so that each class is there once. */
 const CORE = ['client', 'protocol', 'socket'];
@@ -203,7 +203,7 @@ function versionsOf(names) {
   const manifests = fs
     .readdirSync(path.join(root, 'packages'))
     .map((name) => `packages/${name}/package.json`);
-  const ranges = [...manifests, 'packages/store/node_modules/level/package.json'].map(
+  const ranges = [...manifests, 'packages/storage/node_modules/level/package.json'].map(
     (file) => readJson(file).dependencies ?? {},
   );
   return Object.fromEntries(names.map((name) => [name, ranges.find((each) => each[name])?.[name]]));

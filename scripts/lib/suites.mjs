@@ -16,9 +16,9 @@ export const LONG = {
   'packages/checker/test/transactions.test.ts': 'histories of transactions, drawn at random',
   'packages/kvctl/test/options.test.ts': 'every option of every command',
   'packages/paxos/test/exhaustive.test.ts': 'every order of events of small clusters',
-  'packages/store/test/directory': 'damaged directories and failing disks',
-  'packages/store/test/level': "what LevelDB's tables hold after months",
-  'packages/store/test/recover': 'recovery from disks of which each has lost something else',
+  'packages/directory/test': 'damaged directories and failing disks',
+  'packages/storage/test/leveldb': "what LevelDB's tables hold after months",
+  'packages/recovery/test/recover': 'recovery from disks of which each has lost something else',
 };
 
 /** Of the folders above. With them each promise is tried once on real processes. */
@@ -26,8 +26,8 @@ const SHORT = [
   'test/processes/clients-through-faults.test.ts',
   'test/processes/large-requests.test.ts',
   'test/processes/promises.test.ts',
-  'packages/store/test/directory/memory-disk.test.ts',
-  'packages/store/test/recover/log-analysis.test.ts',
+  'packages/directory/test/memory-disk.test.ts',
+  'packages/recovery/test/recover/log-analysis.test.ts',
 ];
 
 /** All test files, from the root, with slashes. */

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { type Command, encodeCommand, JOBS_LEVEL, NO_ORIGIN, op, type TxnOperation } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
-import { createMemoryState, type KvState } from '@kvd/store';
+import { createMemoryState, type KvState } from '@kvd/state';
 import { test } from 'tap';
 import { startCluster, kvdBin } from '../support/cluster.js';
 import { seededRandom, testSeed } from '../support/random.js';

@@ -12,7 +12,7 @@ import t from 'tap';
 import { switchEndpoint } from '../../packages/console/src/api/call.js';
 import { readCoordination } from '../../packages/console/src/coordination/coordination.js';
 import { editable } from '../../packages/console/src/data/json-text.js';
-import { reservedEntry } from '../../packages/store/test/totality/odd-values.js';
+import { reservedEntry } from '../../packages/state/test/totality/odd-values.js';
 import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 import { testSeed } from '../support/random.js';

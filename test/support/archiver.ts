@@ -1,6 +1,6 @@
 /** Runs `kvctl archive run` as a process that a test can kill, and helps to compare restored data with the original. */
 import type { KvdClient } from '@kvd/client';
-import { ArchiveDirectory, readArchive } from '@kvd/store';
+import { ArchiveDirectory, readArchive } from '@kvd/recovery';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';

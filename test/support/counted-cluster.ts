@@ -8,7 +8,7 @@ import type { Identity, ReplicaId } from '@kvd/paxos';
 import { type CommandResult, encodeCommand, type Response, type WatchMessage } from '@kvd/protocol';
 import type { KvdOptions } from '@kvd/kvd';
 import type { Replica } from '@kvd/replica';
-import type { MemoryContent } from '@kvd/store';
+import type { MemoryContent } from '@kvd/storage';
 import { connectAll, openReplica, REPLICAS } from './open-replica.js';
 
 /** Totals of all three replicas. */

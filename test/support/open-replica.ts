@@ -6,7 +6,9 @@ import type { Identity, ReplicaId } from '@kvd/paxos';
 import type { KvdOptions } from '@kvd/kvd';
 import { LEVEL } from '@kvd/protocol';
 import { Replica, type Transport } from '@kvd/replica';
-import { type KvState, MemoryDisk, openMemoryDirectory, type Schedule, scheduleMicrotask } from '@kvd/store';
+import type { KvState } from '@kvd/state';
+import { MemoryDisk, openMemoryDirectory } from '@kvd/directory';
+import { type Schedule, scheduleMicrotask } from '@kvd/storage';
 import { seededRandom } from './random.js';
 
 export const REPLICAS: readonly ReplicaId[] = [1, 2, 3];

@@ -4,13 +4,17 @@ import { readFile } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import { transform } from 'esbuild';
 
-/** Resolves an import of `./x.js` to x.ts if that exists, as TypeScript does. */
+/**
+ * Resolves an import of `./x.js` to x.ts if that exists, as TypeScript does. A package's source resolves to its
+ * compiled file instead, which other packages import too, so that each class exists only once.
+ */
 export function resolve(specifier, context, next) {
-  if (/^\.{1,2}\/.*\.js$/.test(specifier)) {
-    const url = new URL(specifier.replace(/js$/, 'ts'), context.parentURL).href;
-    if (existsSync(fileURLToPath(url))) return { url, format: 'module', shortCircuit: true };
-  }
-  return next(specifier, context);
+  if (!/^\.{1,2}\/.*\.js$/.test(specifier)) return next(specifier, context);
+  const { href } = new URL(specifier, context.parentURL);
+  const compiled = href.replace(/(.*\/packages\/[^/]+)\/src\//, '$1/dist/');
+  const candidates = [...(compiled === href ? [] : [compiled]), href.replace(/js$/, 'ts')];
+  const url = candidates.find((each) => existsSync(fileURLToPath(each)));
+  return url === undefined ? next(specifier, context) : { url, format: 'module', shortCircuit: true };
 }
 
 export async function load(url, context, next) {

@@ -3,11 +3,11 @@ import {
   CLIENT_NAME_BYTES_MAX,
   type Consistency,
   KvdError,
-  type Note,
   PRINCIPAL_BYTES_MAX,
   REASON_BYTES_MAX,
   TIMEOUT_MS_MAX,
 } from '@kvd/protocol';
+import type { Note } from './core/operation.js';
 import { type TlsDialler, tlsDialer } from '@kvd/socket';
 import type { ConnectOptions, MutationOptions } from './options.js';
 

@@ -2,10 +2,10 @@
 import { KvdError } from '@kvd/client';
 import { PassThrough } from 'node:stream';
 import t from 'tap';
-import { Meter } from '../../trials/src/bench/meter.js';
-import { ClosedLoop, OpenLoop } from '../../trials/src/bench/pacer.js';
-import { Progress } from '../../trials/src/bench/progress.js';
-import { benchFields, benchText } from '../../trials/src/bench/report.js';
+import { Meter } from '../../bench/src/load/meter.js';
+import { ClosedLoop, OpenLoop } from '../../bench/src/load/pacer.js';
+import { Progress } from '../../bench/src/load/progress.js';
+import { benchFields, benchText } from '../../bench/src/load/report.js';
 import { type BenchArgs, toSetting } from '../src/commands/bench-setting.js';
 import { runCli } from '../src/cli/run-cli.js';
 import { exitCodeOf } from '../src/errors.js';

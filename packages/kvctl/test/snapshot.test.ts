@@ -14,7 +14,7 @@ import { runCli } from '../src/cli/run-cli.js';
 import { exitCodeOf } from '../src/errors.js';
 import { serve } from './serve.js';
 
-const backup = readFileSync(new URL('../../store/test/fixtures/format-1.backup', import.meta.url));
+const backup = readFileSync(new URL('../../recovery/test/fixtures/format-1.backup', import.meta.url));
 const kvctlBin = fileURLToPath(new URL('../../../bin/kvctl', import.meta.url));
 
 /** Starts a fake replica that sends the given responses, and returns its address. */

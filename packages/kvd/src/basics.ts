@@ -4,7 +4,7 @@ import type { AddressInfo, ListenOptions, Server } from 'node:net';
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { hasCapacityFor, UsageByOwner, type TokenId } from '@kvd/protocol';
 import type { LogStore } from '@kvd/replica';
-import { asPromise } from '@kvd/store';
+import { asPromise } from '@kvd/storage';
 
 import * as v from 'valibot';
 

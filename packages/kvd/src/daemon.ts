@@ -17,7 +17,9 @@ import {
   type Welcome,
 } from '@kvd/protocol';
 import { Replica, type ReplicaStatus, type Trace, type TransportHandler } from '@kvd/replica';
-import { checkTablesInChild, DURABILITY, isUnreadable, KvState, type DiskWaitListener } from '@kvd/store';
+import { checkTablesInChild, type DiskWaitListener } from '@kvd/directory';
+import { DURABILITY, isUnreadable } from '@kvd/storage';
+import { KvState } from '@kvd/state';
 import { ClientListener, DEFAULT_PEER_LIMITS, LogLimiter, PeerMesh } from '@kvd/transport';
 import { ArchiveSpool, type LogSource } from './archive/archive-spool.js';
 import { persistLogReaders, LogReaders } from './archive/log-readers.js';
@@ -73,11 +75,11 @@ import { type HostPort, NO_ADDRESS, parseAddress, type PeerAddress } from './opt
 import type { EtcdOptions, KvdOptions } from './options/options.js';
 import { replicaOptions } from './replica-options.js';
 import { Requesters } from './requests/requesters.js';
-import { Authorizer } from './rights/authorizer.js';
-import { tokenOf } from './rights/identity.js';
-import { WHO_AM_I } from './rights/logins.js';
-import { watchAdminRecovery } from './rights/admin-recovery.js';
-import { ReadLog } from './rights/read-log.js';
+import { Authorizer } from './auth/authorizer.js';
+import { tokenOf } from './auth/identity.js';
+import { WHO_AM_I } from './auth/logins.js';
+import { watchAdminRecovery } from './auth/admin-recovery.js';
+import { ReadLog } from './auth/read-log.js';
 import { type DataDirectory, openDataDirectory } from './storage/data-directory.js';
 import { DirectoryMarkers } from './storage/directory-markers.js';
 import { DiskSpaceMonitor } from './storage/disk-space.js';

@@ -1,6 +1,6 @@
 /** Starts a daemon whose data directory may still be locked briefly by another process. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { DirectoryError } from '@kvd/store';
+import { DirectoryError } from '@kvd/storage';
 import { type Daemon, type DaemonPorts, startDaemon } from './daemon.js';
 import type { StartError } from './exit-codes.js';
 import type { KvdOptions } from './options/options.js';

@@ -4,7 +4,7 @@
  */
 import { ADMIN, ANY_TOKEN, type AuthReport, type Refusal, type Response } from '@kvd/protocol';
 import { test } from 'tap';
-import { Authorizer } from '../src/rights/authorizer.js';
+import { Authorizer } from '../src/auth/authorizer.js';
 
 const OFF: AuthReport = { enabled: false, name: '', admin: false, tokens: [] };
 const ON: AuthReport = { ...OFF, enabled: true };

@@ -19,7 +19,7 @@ import { optionsOf, ports, untilReady } from './daemons.js';
 import { call } from './http-call.js';
 import { Requester } from '../src/requests/requester.js';
 import { Call } from '../src/http/call.js';
-import { tokenOf } from '../src/rights/identity.js';
+import { tokenOf } from '../src/auth/identity.js';
 
 const DEADLINE_MS = 20_000;
 const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);

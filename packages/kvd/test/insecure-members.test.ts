@@ -2,7 +2,7 @@
 import path from 'node:path';
 import { test } from 'tap';
 import { TestAuthority } from '../../../test/support/certificates.js';
-import { insecureMembers } from '../src/rights/insecure-members.js';
+import { insecureMembers } from '../src/auth/insecure-members.js';
 import { Certificates } from '../src/tls/certificates.js';
 import { serve } from './serve.js';
 

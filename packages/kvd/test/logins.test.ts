@@ -1,8 +1,8 @@
 /** Tests logins at several replicas that share a state. */
 import { decodeCommand, type Password, type Request, type Response, tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
-import { verifyLoginToken } from '../src/rights/login-tokens.js';
-import { Logins, type LoginState } from '../src/rights/logins.js';
+import { verifyLoginToken } from '../src/auth/login-tokens.js';
+import { Logins, type LoginState } from '../src/auth/logins.js';
 
 const sender = { address: '127.0.0.1', connection: {}, whenGone: () => () => undefined } as const;
 

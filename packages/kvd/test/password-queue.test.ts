@@ -2,8 +2,8 @@
 import { EventEmitter } from 'node:events';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'tap';
-import { networkOf, PasswordQueue, type PasswordClient } from '../src/passwords/password-queue.js';
-import type { Task } from '../src/passwords/password-thread.js';
+import { networkOf, PasswordQueue, type PasswordClient } from '../src/auth/password-queue.js';
+import type { Task } from '../src/auth/password-thread.js';
 
 /** A fake worker thread that responds when the test triggers it. */
 class SlowThread extends EventEmitter {

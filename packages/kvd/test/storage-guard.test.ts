@@ -1,4 +1,4 @@
-import { StoreError } from '@kvd/store';
+import { StoreError } from '@kvd/storage';
 import { test } from 'tap';
 import { DiskSpaceMonitor } from '../src/storage/disk-space.js';
 import { StorageGuard } from '../src/storage/storage-guard.js';

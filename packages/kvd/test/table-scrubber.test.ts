@@ -1,6 +1,6 @@
 /** Tests the daily scrub of the tables, using a fake clock. */
 import { test } from 'tap';
-import { StoreError } from '@kvd/store';
+import { StoreError } from '@kvd/storage';
 import { TableScrubber } from '../src/storage/table-scrubber.js';
 import { FakeClock } from './fake-clock.js';
 

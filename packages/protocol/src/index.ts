@@ -3,17 +3,17 @@
  * and JSON encodings. Pure and without dependencies, so that installing a client pulls in no server code.
  */
 export * from './errors.js';
-export * from './founding.js';
-export * from './journal-gap.js';
-export * from './journals.js';
+export * from './membership/founding.js';
+export * from './journal/journal-gap.js';
+export * from './journal/journals.js';
 export * from './limits.js';
-export type * from './members.js';
+export type * from './membership/members.js';
 export { whyNoReplicaOn } from './platforms.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
 export * from './system-keyspace.js';
-export * from './queues.js';
-export * from './queue-changes.js';
-export * from './schedules.js';
+export * from './queue/queues.js';
+export * from './queue/queue-changes.js';
+export * from './queue/schedules.js';
 
 export { decodeCommand, decodeLoggedCommand, encodeCommand, splitToken } from './commands/command-codec.js';
 export { checkKey, checkValue, NO_ORIGIN } from './commands/command-fields.js';
@@ -22,7 +22,7 @@ export * from './commands/replace-origin.js';
 export type * from './commands/commands.js';
 export { parseInt64 } from './commands/int64.js';
 export { checkLeaseId, leaseNumber } from './commands/lease-id.js';
-export * from './commands/levels.js';
+export * from './cluster-version.js';
 export {
   decodeResult,
   encodeResult,
@@ -61,7 +61,7 @@ export {
   type TxnOperationResult,
 } from './operations/operations.js';
 
-export { needsOfCommand } from './rights/command-needs.js';
+export { needsOfCommand } from './auth/command-permissions.js';
 export {
   ADMIN,
   ANY_TOKEN,
@@ -73,11 +73,11 @@ export {
   SOME_WRITE,
   write,
   newKey,
-} from './rights/need.js';
-export * from './rights/job-quota.js';
-export * from './rights/quotas.js';
-export * from './rights/tokens.js';
-export * from './rights/authorize.js';
+} from './auth/required-permission.js';
+export * from './auth/job-quota.js';
+export * from './auth/quotas.js';
+export * from './auth/tokens.js';
+export * from './auth/authorize.js';
 export * from './capacity-reserve.js';
 
 export * from './requests/frame-codec.js';
@@ -85,10 +85,7 @@ export * from './requests/history.js';
 export * from './requests/requests.js';
 export * from './requests/responses.js';
 
-export * from './sender/fifo.js';
-export * from './sender/operation.js';
-export * from './sender/sender.js';
-export * from './sender/session.js';
+export * from './fifo.js';
 
 export * from './msgpack/codec.js';
 export { identifier } from './msgpack/identifier-codec.js';

@@ -9,7 +9,7 @@ import type {
   RangeCompare,
   TxnCommand,
 } from '../src/commands/commands.js';
-import { RANGES_LEVEL } from '../src/commands/levels.js';
+import { RANGES_LEVEL } from '../src/cluster-version.js';
 import { levelOfTxn } from '../src/commands/txn-codec.js';
 import { FEW_TXN_RANGES_MAX } from '../src/limits.js';
 import { checkDisjoint } from '../src/operations/disjoint.js';

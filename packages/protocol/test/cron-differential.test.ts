@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { Cron } from 'croner';
 import fc from 'fast-check';
 import t from 'tap';
-import { nextTime } from '../src/schedules.js';
+import { nextTime } from '../src/queue/schedules.js';
 import { holds } from './frames.js';
 import { MINUTE_MS, vixieRuns, type WakeUp, wakeUps } from './vixie-model.js';
 

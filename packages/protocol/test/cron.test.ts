@@ -2,7 +2,7 @@
 import t from 'tap';
 import { boundedCache } from '../src/cron/bounded-cache.js';
 import { CRON_FIELD_ITEMS_MAX, CRON_LENGTH_MAX } from '../src/limits.js';
-import { checkTimetable, checkUnambiguousZone, nextTime, type Timetable } from '../src/schedules.js';
+import { checkTimetable, checkUnambiguousZone, nextTime, type Timetable } from '../src/queue/schedules.js';
 
 const NOW_MS = Date.parse('2026-06-01T00:00Z');
 const BERLIN = 'Europe/Berlin';

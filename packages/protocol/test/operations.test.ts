@@ -7,7 +7,7 @@ import t from 'tap';
 import { decodeCommand, encodeCommand } from '../src/commands/command-codec.js';
 import { NO_ORIGIN } from '../src/commands/command-fields.js';
 import { levelOfCommand } from '../src/commands/command-peek.js';
-import { LEVEL } from '../src/commands/levels.js';
+import { LEVEL } from '../src/cluster-version.js';
 import { decodeResult, encodeResult } from '../src/commands/result-codec.js';
 import { resultJson } from '../src/json/json.js';
 import { readTxnJson } from '../src/json/txn-json.js';

@@ -8,11 +8,11 @@ import type { Command } from '../src/commands/commands.js';
 import { op, type TxnOperation } from '../src/operations/operations.js';
 import { prefixEnd } from '../src/prefix.js';
 import { needsOfRequest, needsOfWatch, type Request } from '../src/requests/requests.js';
-import { needsOfCommand } from '../src/rights/command-needs.js';
-import { type Principal, principalOf, KeyRanges, type Owners, refusalOf } from '../src/rights/authorize.js';
-import type { RequiredPermission } from '../src/rights/need.js';
+import { needsOfCommand } from '../src/auth/command-permissions.js';
+import { type Principal, principalOf, KeyRanges, type Owners, refusalOf } from '../src/auth/authorize.js';
+import type { RequiredPermission } from '../src/auth/required-permission.js';
 import { encodeCommand } from '../src/commands/command-codec.js';
-import { type Access, type Grant, OWN_TOKEN, tokenIdOf } from '../src/rights/tokens.js';
+import { type Access, type Grant, OWN_TOKEN, tokenIdOf } from '../src/auth/tokens.js';
 
 const utf8 = (text: string): Uint8Array => Buffer.from(text);
 const origin = { session: 7, sequence: 1, lowestUnanswered: 1 };

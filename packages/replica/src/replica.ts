@@ -52,7 +52,7 @@ import { Neighbors } from './peers/neighbors.js';
 import { PeerInbox } from './peers/peer-inbox.js';
 import { PeerTraffic } from './peers/peer-traffic.js';
 import type { TransportHandler } from './ports.js';
-import { refusalOfCommand } from './requests/token-limits.js';
+import { refusalOfCommand } from './flow-control/token-limits.js';
 import { OwnRequests } from './requests/own-requests.js';
 import { RequestServer } from './requests/request-server.js';
 import { Roles } from './roles.js';

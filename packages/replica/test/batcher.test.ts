@@ -3,7 +3,7 @@ import type { Response } from '@kvd/protocol';
 import { test } from 'tap';
 import { Batcher } from '../src/requests/batcher.js';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
-import { FairScheduler } from '../src/requests/fair-scheduler.js';
+import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
 import { Pending } from '../src/requests/pending.js';
 
 const LIMITS = { batchBytes: 1_000, batchCommands: 100, queueBytesMax: 10_000 };

@@ -39,7 +39,7 @@ import { targetsAt } from '../src/leadership/retention.js';
 import type { HistoryMark, LogStore, StateMachine } from '../src/ports.js';
 import type { MessageOf } from '../src/wire/peer-codec.js';
 import { type RequestHost, RequestServer } from '../src/requests/request-server.js';
-import { FairScheduler } from '../src/requests/fair-scheduler.js';
+import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
 import { StateReader } from '../src/requests/state-reader.js';
 import { SnapshotReceiver } from '../src/state/snapshot-receiver.js';
 import { StepTracer } from '../src/steps/steps.js';

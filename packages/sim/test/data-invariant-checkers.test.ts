@@ -11,10 +11,10 @@ import {
 } from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
 import { test } from 'tap';
-import { checkRead } from '../src/judges/responses.js';
-import { checkSequenceNumbers } from '../src/judges/sequence-numbers.js';
-import { Ledger } from '../src/judges/ledger.js';
-import { type StatesView, MonotonicReadChecker } from '../src/judges/monotonic-reads.js';
+import { checkRead } from '../src/checkers/responses.js';
+import { checkSequenceNumbers } from '../src/checkers/sequence-numbers.js';
+import { Ledger } from '../src/checkers/ledger.js';
+import { type StatesView, MonotonicReadChecker } from '../src/checkers/monotonic-reads.js';
 import { Reference } from '../src/reference/reference.js';
 import type { PlainRevision } from '../src/reference/versions.js';
 import { objects } from './support/objects.js';

@@ -3,9 +3,9 @@ import type { Ballot, Configuration, Identity, LogEntry, Persist, Value } from '
 import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
 import { test } from 'tap';
-import { History } from '../src/judges/history.js';
-import { StateChecker } from '../src/judges/states.js';
-import { ProtocolChecker } from '../src/judges/votes.js';
+import { History } from '../src/checkers/history.js';
+import { StateChecker } from '../src/checkers/states.js';
+import { ProtocolChecker } from '../src/checkers/votes.js';
 import { objects } from './support/objects.js';
 
 const identity = (replicaId: number, life = 'a'): Identity => ({

@@ -12,9 +12,8 @@ import {
   STRICT_QUEUES_LEVEL,
   type TxnOperation,
 } from '@kvd/protocol';
-import type { Batch } from '@kvd/replica';
-import { encodeBatch } from '@kvd/replica';
-import { createMemoryState, DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/store';
+import { type Batch, encodeBatch } from '@kvd/replica';
+import { createMemoryState, DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import t from 'tap';
 import { text } from '../src/reference/plain-txn.js';
 import { Reference } from '../src/reference/reference.js';

@@ -15,7 +15,7 @@ import { Progress } from '../src/command/progress.js';
 import { Random } from '../src/run/random.js';
 import { planOf, SCENARIOS } from '../src/scenarios/index.js';
 import { shrink } from '../src/command/shrink.js';
-import { safety } from '../src/judges/violation.js';
+import { safety } from '../src/checkers/violation.js';
 import type { Outcome } from '../src/run/outcome.js';
 
 test('events run in order of time, and in the order they were added when times are equal', (t) => {

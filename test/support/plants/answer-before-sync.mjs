@@ -1,7 +1,8 @@
 // Plants a bug in kvd for the tests of the drills (NODE_OPTIONS --import): the log reports a batch as synced
 // at once but writes it later, like a disk that lies about its cache. Batches not yet written are lost when
 // the process is killed. (S1) The state is flushed late as well, because it would keep most of them.
-import { KvState, OrderedLogStore } from '@kvd/store';
+import { KvState } from '@kvd/state';
+import { OrderedLogStore } from '@kvd/storage';
 
 const LATE_MS = 2_000;
 

@@ -7,8 +7,8 @@ const WHICH = 10;
 const OWN_WAY = 'as replica 2 sees it';
 
 if (process.argv[1]?.endsWith('/bin/kvd') && process.argv[process.argv.indexOf('--id') + 1] === '2') {
-  const store = fileURLToPath(import.meta.resolve('@kvd/store'));
-  const { KeySpace } = await import(new URL('running/apply/key-space.js', `file://${store}`).href);
+  const store = fileURLToPath(import.meta.resolve('@kvd/state'));
+  const { KeySpace } = await import(new URL('kv/key-space.js', `file://${store}`).href);
   const commit = Reflect.get(KeySpace.prototype, 'commit');
   KeySpace.prototype.commit = function (changes, note) {
     if (this.revision + 1 !== WHICH) return commit.call(this, changes, note);

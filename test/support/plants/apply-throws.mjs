@@ -3,8 +3,8 @@
 import { fileURLToPath } from 'node:url';
 
 if (/\/bin\/(kvd|kvctl)$/.test(process.argv[1] ?? '')) {
-  const store = fileURLToPath(import.meta.resolve('@kvd/store'));
-  const { StateModel } = await import(new URL('running/apply/model.js', `file://${store}`).href);
+  const store = fileURLToPath(import.meta.resolve('@kvd/state'));
+  const { StateModel } = await import(new URL('apply/state-model.js', `file://${store}`).href);
   const mutate = Reflect.get(StateModel.prototype, 'mutate');
   StateModel.prototype.mutate = function (command, ...rest) {
     const result = mutate.call(this, command, ...rest);

@@ -3,9 +3,9 @@
 import { fileURLToPath } from 'node:url';
 
 if (process.argv[1]?.endsWith('/bin/kvd')) {
-  const store = fileURLToPath(import.meta.resolve('@kvd/store'));
-  const { SessionTable } = await import(new URL('running/apply/sessions.js', `file://${store}`).href);
-  const { IdempotencyTable } = await import(new URL('running/apply/idempotency.js', `file://${store}`).href);
+  const store = fileURLToPath(import.meta.resolve('@kvd/state'));
+  const { SessionTable } = await import(new URL('session/session-table.js', `file://${store}`).href);
+  const { IdempotencyTable } = await import(new URL('session/idempotency-table.js', `file://${store}`).href);
   SessionTable.prototype.store = () => undefined;
   IdempotencyTable.prototype.keep = () => undefined;
 }

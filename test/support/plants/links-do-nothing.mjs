@@ -3,7 +3,7 @@
 
 if (process.argv[1]?.endsWith('/bin/kvctl')) {
   const { LinkProxy } = await import(
-    new URL('cluster/link-proxy.js', import.meta.resolve('@kvd/trials/drill')).href
+    new URL('cluster/link-proxy.js', import.meta.resolve('@kvd/drills')).href
   );
   LinkProxy.prototype.set = () => undefined;
   LinkProxy.prototype.reset = () => undefined;

@@ -5,8 +5,8 @@ import { fileURLToPath } from 'node:url';
 const EVERY = 10;
 
 if (process.argv[1]?.endsWith('/bin/kvd')) {
-  const store = fileURLToPath(import.meta.resolve('@kvd/store'));
-  const { KeySpace } = await import(new URL('running/apply/key-space.js', `file://${store}`).href);
+  const store = fileURLToPath(import.meta.resolve('@kvd/state'));
+  const { KeySpace } = await import(new URL('kv/key-space.js', `file://${store}`).href);
   const commit = Reflect.get(KeySpace.prototype, 'commit');
   KeySpace.prototype.commit = function (changes, note) {
     const isCut = changes.length === 2 && (this.revision + 1) % EVERY === 0;

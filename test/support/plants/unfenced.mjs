@@ -3,8 +3,8 @@
 import { fileURLToPath } from 'node:url';
 
 if (process.argv[1]?.endsWith('/bin/kvd')) {
-  const store = fileURLToPath(import.meta.resolve('@kvd/store'));
-  const { StateModel } = await import(new URL('running/apply/model.js', `file://${store}`).href);
+  const store = fileURLToPath(import.meta.resolve('@kvd/state'));
+  const { StateModel } = await import(new URL('apply/state-model.js', `file://${store}`).href);
   const txn = Reflect.get(StateModel.prototype, 'txn');
   StateModel.prototype.txn = function (command, ...rest) {
     const compares = command.compares.filter(({ target }) => target !== 'create-revision');

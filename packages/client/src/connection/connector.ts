@@ -10,11 +10,11 @@ import {
   errorMessage,
   KvdError,
   type Response,
-  type SenderHost,
   type WatchMessage,
   type Welcome,
   withCause,
 } from '@kvd/protocol';
+import type { SenderHost } from '../core/sender.js';
 import { Link, type OpenSocket } from './link.js';
 import { EndpointList } from './endpoint-list.js';
 

@@ -2,7 +2,9 @@
  * A connection to one replica. Tracks its outstanding requests and checks the replica's liveness with pings.
  * connector.ts opens links and selects the active one.
  */
-import type { SenderLink, Operation, WatchMessage, WatchRequest, Welcome } from '@kvd/protocol';
+import type { SenderLink } from '../core/sender.js';
+import type { Operation } from '../core/operation.js';
+import type { WatchMessage, WatchRequest, Welcome } from '@kvd/protocol';
 import { ClientSocket, type ClientSocketEvents, type ClientSocketOptions } from '@kvd/socket';
 
 /** Opens a connection to a replica. Tests inject their own. */

@@ -12,12 +12,11 @@ import {
   KvdError,
   levelOfCommand,
   NO_ORIGIN,
-  Operation,
   type Origin,
   type Response,
-  type Task,
   withCause,
 } from '@kvd/protocol';
+import { Operation, type Task } from '../core/operation.js';
 import { utf8 } from '../bytes.js';
 import type { Dispatcher } from './dispatcher.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
@@ -200,4 +199,4 @@ export function refuseOlder(error: unknown): never {
   throw withCause(new KvdError('KVD_LEVEL_TOO_LOW', message), error);
 }
 
-export { unexpected } from '@kvd/protocol';
+export { unexpected } from '../core/operation.js';

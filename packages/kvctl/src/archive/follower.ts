@@ -5,12 +5,12 @@
 import { KvdError } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
 import type {
-  PendingArchiveFile as ArchiveFile,
   ArchiveDirectory,
-  BaseBackup,
   ArchiveProgress,
+  BaseBackup,
+  PendingArchiveFile as ArchiveFile,
   RecoveryWindow,
-} from '@kvd/store';
+} from '@kvd/recovery';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fetchBytes } from '../backup/fetch-bytes.js';
 import type { Store } from '../backup/with-store.js';

@@ -1,11 +1,11 @@
 /** Buffers chosen log entries and writes them to the archive as a part (a log segment) every few seconds. */
 import type {
   ArchiveDirectory,
-  SegmentBuilder,
   ArchiveProgress,
   DecodedLogItem,
   RecoveryWindow,
-} from '@kvd/store';
+  SegmentBuilder,
+} from '@kvd/recovery';
 import type { Store } from '../backup/with-store.js';
 
 /** How often a part is written. This bounds how much of the latest changes can be missing from the archive. */

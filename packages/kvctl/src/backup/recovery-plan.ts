@@ -3,7 +3,7 @@
  * Programs depend on the JSON fields, so add new ones but never change existing ones. Pure.
  */
 import { bytesField, type JsonFields, operationId } from '@kvd/protocol';
-import type { DescribedCommand, PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from '@kvd/store';
+import type { DescribedCommand, PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from '@kvd/recovery';
 import { counted, printable } from '../io/bytes.js';
 import { timeOf } from '../io/entries.js';
 import { tableOf } from '../io/fitted-table.js';

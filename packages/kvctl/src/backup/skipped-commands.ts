@@ -1,7 +1,7 @@
 /** Parses `kvctl recover --skip` and formats the commands that a recovery skips. Pure. */
 import { applyErrorText, loggedCommandText } from '@kvd/health';
 import type { JsonFields } from '@kvd/protocol';
-import type { SkippedCommand, SkipRequest } from '@kvd/store';
+import type { SkippedCommand, SkipRequest } from '@kvd/recovery';
 import { usage } from '../errors.js';
 
 /** Longer lists are truncated. -o json prints them in full. */

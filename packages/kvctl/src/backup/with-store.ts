@@ -3,8 +3,8 @@
  * cluster.
  */
 import type { JsonFields } from '@kvd/protocol';
-import type * as StoreModule from '@kvd/store';
-import type { SeededCluster } from '@kvd/store';
+import type * as StoreModule from '@kvd/recovery';
+import type { SeededCluster } from '@kvd/recovery';
 import type { Context } from '../context.js';
 import { CliError, EXIT } from '../errors.js';
 
@@ -16,7 +16,7 @@ export type Store = typeof StoreModule;
  * @param about the middle word of the error codes. Defaults to the kind of file that the error concerns.
  */
 export async function withStore<T>(work: (store: Store) => Promise<T>, about?: string): Promise<T> {
-  const store = await import('@kvd/store');
+  const store = await import('@kvd/recovery');
   try {
     return await work(store);
   } catch (error) {

@@ -1,6 +1,6 @@
 /** Parses the options of commands that create a new cluster. Members use the syntax of kvd --peers. */
 import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
-import type { SeedMember } from '@kvd/store';
+import type { SeedMember } from '@kvd/recovery';
 import { usage } from '../errors.js';
 import { number, readOr, text } from './option-kinds.js';
 

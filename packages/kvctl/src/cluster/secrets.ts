@@ -13,8 +13,8 @@ import path from 'node:path';
 import { CA, CertificateFiles } from '../cert/files.js';
 import { parseHost } from '../cert/names.js';
 import { makeDirectory } from '../io/files.js';
-import { ownToken, takeTokenFrom } from '../rights/own-token.js';
-import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../rights/auth-client.js';
+import { ownToken, takeTokenFrom } from '../auth/own-token.js';
+import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../auth/auth-client.js';
 import { HOST } from './layout.js';
 
 const DAYS = 365;

@@ -1,5 +1,5 @@
 /** `kvctl archive`: continuous archiving of a cluster, and point-in-time recovery into a new cluster. */
-import type { ArchiveReport } from '@kvd/store';
+import type { ArchiveReport } from '@kvd/recovery';
 import { parseMetricsAddress, serveMetrics } from '../archive/metrics-port.js';
 import { printRestored, withStore } from '../backup/with-store.js';
 import { CONNECTS } from '../cli/define/globals.js';

@@ -21,7 +21,7 @@ import { type Args, command, type CommandRows } from '../cli/table.js';
 import type { Context } from '../context.js';
 import { usage } from '../errors.js';
 import { objectsIn } from '../http.js';
-import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../rights/auth-client.js';
+import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../auth/auth-client.js';
 
 /** A leader election may have to finish first. */
 const RECOVER_MS = 15_000;

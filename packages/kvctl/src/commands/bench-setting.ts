@@ -1,8 +1,8 @@
 /** Validates the options of a benchmark run and fills in defaults that depend on other options. Pure. */
 import { VALUE_BYTES_MAX, WATCHES_PER_CONNECTION_MAX } from '@kvd/protocol';
 import { usage } from '../errors.js';
-import { workloadOf } from '@kvd/trials';
-import { type BenchSetting, STAMP_BYTES, type Workload, type WorkloadName } from '@kvd/trials/bench';
+import { workloadOf } from '@kvd/bench';
+import { type BenchSetting, STAMP_BYTES, type Workload, type WorkloadName } from '@kvd/bench/load';
 
 export const DURATION_MS = 10_000;
 const IN_FLIGHT = { closed: 64, open: 1_024 };

@@ -3,8 +3,8 @@
  * them afterwards.
  */
 import type { KvdClient } from '@kvd/client';
-import { TrialSetupError } from '@kvd/trials';
-import { Bench, benchFields, benchText, type Target } from '@kvd/trials/bench';
+import { TrialSetupError } from '@kvd/bench';
+import { Bench, benchFields, benchText, type Target } from '@kvd/bench/load';
 import type { Context } from '../context.js';
 import { describeError, EXIT, type ExitCode, unavailable } from '../errors.js';
 import { fetchReplicaReports, textOf } from '../replicas.js';

@@ -9,7 +9,7 @@
  * When stdin closes, requests in progress are completed, although the replica that sent them may be gone by then.
  */
 import type { JsonFields } from '@kvd/protocol';
-import { DRILLS } from '@kvd/trials/drill';
+import { DRILLS } from '@kvd/drills';
 import { once } from 'node:events';
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';

@@ -2,7 +2,7 @@
  * `kvctl drill`: injects faults into a cluster of real processes under load, and checks the history that the clients
  * observed.
  */
-import { TrialSetupError, SEED_MAX } from '@kvd/trials';
+import { TrialSetupError, SEED_MAX } from '@kvd/bench';
 import {
   type Drill,
   type DrillResult,
@@ -15,7 +15,7 @@ import {
   runDrill,
   summaryText,
   Templates,
-} from '@kvd/trials/drill';
+} from '@kvd/drills';
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

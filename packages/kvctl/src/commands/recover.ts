@@ -2,7 +2,7 @@
  * `kvctl recover`: disaster recovery after the loss of a majority. Plans and creates a new cluster from the surviving
  * data directories. Works offline.
  */
-import type { Recovery } from '@kvd/store';
+import type { Recovery } from '@kvd/recovery';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

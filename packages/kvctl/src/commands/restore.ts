@@ -9,7 +9,7 @@ import {
   restoreCountsJson,
   type ScanPage,
 } from '@kvd/protocol';
-import type { KvState } from '@kvd/store';
+import type { KvState } from '@kvd/state';
 import { withStore } from '../backup/with-store.js';
 import { CHANGES_KEYS } from '../cli/define/globals.js';
 import { at, flag, maybe, number, scratch } from '../cli/option-kinds.js';

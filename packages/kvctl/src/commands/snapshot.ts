@@ -3,7 +3,7 @@
  * cluster from one.
  */
 import { KvdError } from '@kvd/client';
-import type { CheckedBackup } from '@kvd/store';
+import type { CheckedBackup } from '@kvd/recovery';
 import { randomBytes } from 'node:crypto';
 import { fetchBytes } from '../backup/fetch-bytes.js';
 import { type Store, printRestored, withStore } from '../backup/with-store.js';

@@ -10,16 +10,16 @@ import { rm } from 'node:fs/promises';
 import type { Slot } from '@kvd/paxos';
 import { reasonOf } from '@kvd/protocol';
 import type { LogStore, ReplicaStatus } from '@kvd/replica';
+import { ArchiveError } from '@kvd/storage';
 import {
-  ArchiveError,
   ArchiveDirectory,
   blocksOf,
+  type DecodedLogItem,
   encodeLogItem,
-  type KvState,
   SegmentBuilder,
   type SegmentName,
-  type DecodedLogItem,
-} from '@kvd/store';
+} from '@kvd/recovery';
+import type { KvState } from '@kvd/state';
 import { type Fields, readLog } from '../basics.js';
 import { type Clock, every, type Timer } from '../clock.js';
 import type { LogReaders } from './log-readers.js';

@@ -4,7 +4,7 @@
  */
 import { readFileSync } from 'node:fs';
 import { nearest } from '@kvd/protocol';
-import { type DiskWaitOptions, waitUntilDiskResponds } from '@kvd/store';
+import { type DiskWaitOptions, waitUntilDiskResponds } from '@kvd/directory';
 import { badUsage, type StartError } from '../exit-codes.js';
 import { isUnspecified, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import { expandHome } from '../options/home-path.js';

@@ -2,7 +2,7 @@
  * The entry point of the child process that runs an embedded replica. Its threads, memory and crashes are isolated from
  * the host program. It takes commands from the host over IPC, and exits when the host does, however the host ends.
  */
-import type { DiskWaitListener } from '@kvd/store';
+import type { DiskWaitListener } from '@kvd/directory';
 import { messageOf } from '../basics.js';
 import type { Daemon } from '../daemon.js';
 import { EXIT, type ExitCode, StartError } from '../exit-codes.js';

@@ -3,7 +3,7 @@
  * them goes through the log.
  */
 import type { ReplicaStatus } from '@kvd/replica';
-import type { Repair } from '@kvd/store';
+import type { Repair } from '@kvd/directory';
 import type { DuplicateIncarnationReport } from '@kvd/transport';
 import { type Fields, integerIn } from '../basics.js';
 import type { Chaos } from '../chaos.js';

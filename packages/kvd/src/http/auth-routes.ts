@@ -34,7 +34,7 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
-import { insecureMembers, insecureMembersMessage } from '../rights/insecure-members.js';
+import { insecureMembers, insecureMembersMessage } from '../auth/insecure-members.js';
 import type { Call } from './call.js';
 import { type Mutation, readMutation } from './mutations.js';
 import { bad } from './query.js';

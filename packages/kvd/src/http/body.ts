@@ -7,7 +7,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { KvdError } from '@kvd/protocol';
 import { MIB } from '../basics.js';
-import { tokenOf } from '../rights/identity.js';
+import { tokenOf } from '../auth/identity.js';
 import { ConcurrencyGate } from './concurrency-gate.js';
 
 const BUDGET_BYTES = 256 * MIB;

@@ -4,7 +4,7 @@
  */
 import { isUtf8 } from 'node:buffer';
 import { bytesField, type Entry, entryJson, prefixEnd, type ScanPage, type ScanRequest } from '@kvd/protocol';
-import { asBuffer } from '@kvd/store';
+import { asBuffer } from '@kvd/storage';
 import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import { bad } from './query.js';

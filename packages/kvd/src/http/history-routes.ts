@@ -10,7 +10,7 @@ import {
   type RevisionEvents,
   revisionJson,
 } from '@kvd/protocol';
-import { compacted } from '@kvd/store';
+import { compacted } from '@kvd/state';
 import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import { readMutation, sendIdempotent } from './mutations.js';

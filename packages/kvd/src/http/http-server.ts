@@ -17,7 +17,7 @@ import { RefusalLog } from '@kvd/transport';
 import { listen, messageOf, CapacityLimiter } from '../basics.js';
 import type { Connections } from '../network/connections.js';
 import type { HostPort } from '../options/addresses.js';
-import { tokenOf } from '../rights/identity.js';
+import { tokenOf } from '../auth/identity.js';
 import type { Certificates } from '../tls/certificates.js';
 import type { Pems } from '../tls/credentials.js';
 import { TlsPort } from '../tls/tls-port.js';

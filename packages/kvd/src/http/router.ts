@@ -22,9 +22,9 @@ import type { ReplicaApi } from '@kvd/replica';
 import type { Chaos } from '../chaos.js';
 import type { PastHour } from '../live/past-hour.js';
 import type { Requesters } from '../requests/requesters.js';
-import type { Authorizer } from '../rights/authorizer.js';
-import { mayJoin, tokenOf } from '../rights/identity.js';
-import type { ReadLog } from '../rights/read-log.js';
+import type { Authorizer } from '../auth/authorizer.js';
+import { mayJoin, tokenOf } from '../auth/identity.js';
+import type { ReadLog } from '../auth/read-log.js';
 import {
   chaosResponse,
   type DaemonInfo,

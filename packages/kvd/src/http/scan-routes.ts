@@ -4,7 +4,7 @@
  * compacted in the meantime.
  */
 import { entryJson, type ScanPage, type ScanRequest } from '@kvd/protocol';
-import { PLAIN_SCAN } from '@kvd/store';
+import { PLAIN_SCAN } from '@kvd/state';
 import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import type { Query } from './query.js';

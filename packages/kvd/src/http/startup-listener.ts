@@ -5,7 +5,7 @@
  */
 import { createServer } from 'node:http';
 import type { Trace } from '@kvd/replica';
-import type { DiskWaitListener } from '@kvd/store';
+import type { DiskWaitListener } from '@kvd/directory';
 import { type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import type { KvdOptions } from '../options/options.js';
 import type { Certificates } from '../tls/certificates.js';

@@ -1,6 +1,6 @@
 /** Pure functions that find text in bytes and extract an excerpt around it. */
 import { isAscii, isUtf8 } from 'node:buffer';
-import { asBuffer } from '@kvd/store';
+import { asBuffer } from '@kvd/storage';
 import { bad } from './query.js';
 
 export interface Hit {

@@ -24,7 +24,7 @@ import {
 } from '@kvd/protocol';
 import type { ReplicaApi, WatchSink } from '@kvd/replica';
 import { CapacityLimiter } from '../basics.js';
-import type { ReadLog } from '../rights/read-log.js';
+import type { ReadLog } from '../auth/read-log.js';
 import type { Call } from './call.js';
 import { lastEventIdOf } from './query.js';
 import { dropWhenStalled, httpErrorResponse, EVENT_STREAM_HEADERS, jsonResponse } from './respond.js';

@@ -13,9 +13,9 @@ import {
   type Origin,
   type Request,
   type Response,
-  Session,
   SESSION_IN_FLIGHT_MAX,
 } from '@kvd/protocol';
+import { Session } from '@kvd/client/core';
 import { steadyMs } from '@kvd/socket';
 import type { Socket } from 'node:net';
 import { whenGone } from './when-gone.js';

@@ -6,7 +6,7 @@
 import type { ReplicaApi, ReplySink } from '@kvd/replica';
 import { errorResponse, isChange, NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
 import type { Socket } from 'node:net';
-import type { ReadLog } from '../rights/read-log.js';
+import type { ReadLog } from '../auth/read-log.js';
 import { OwnSession } from './own-session.js';
 import { whenGone } from './when-gone.js';
 

@@ -1,7 +1,7 @@
 /** An LRU cache of Requesters: one per token, and one for requests without a token. */
 import { NO_TOKEN, type TokenId } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
-import type { ReadLog } from '../rights/read-log.js';
+import type { ReadLog } from '../auth/read-log.js';
 import { Requester } from './requester.js';
 
 /**

@@ -6,7 +6,8 @@
 import { isIP } from 'node:net';
 import type { Configuration } from '@kvd/paxos';
 import type { FoundingReplica, Trace } from '@kvd/replica';
-import { DirectoryError, type DirectoryErrorKind, type OpenedDirectory, openDirectory } from '@kvd/store';
+import { DirectoryError, type DirectoryErrorKind } from '@kvd/storage';
+import { openDirectory, type OpenedDirectory } from '@kvd/directory';
 import { EXIT, type ExitCode, StartError } from '../exit-codes.js';
 import { warnLoudly } from '../log/warn.js';
 import type { StartupListener } from '../http/startup-listener.js';

@@ -3,7 +3,9 @@
  * removal of this replica. All but the first also stop this daemon.
  */
 import type { ReplicaStatus, Trace } from '@kvd/replica';
-import { DirectoryError, isUnreadable, KvState, type OpenedDirectory, StoreError } from '@kvd/store';
+import { DirectoryError, isUnreadable, StoreError } from '@kvd/storage';
+import { KvState } from '@kvd/state';
+import type { OpenedDirectory } from '@kvd/directory';
 import { EXIT, type ExitCode } from '../exit-codes.js';
 import type { Cluster } from '../network/joining.js';
 

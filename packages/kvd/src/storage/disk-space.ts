@@ -1,5 +1,5 @@
 /** Disk space: how much is free on the disk of the data directory, and how much the directory uses. */
-import type { Repair } from '@kvd/store';
+import type { Repair } from '@kvd/directory';
 import { existsSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';

@@ -7,7 +7,7 @@
  */
 import { statfsSync } from 'node:fs';
 import type { ReplicaApi, ReplicaFailure } from '@kvd/replica';
-import { StoreError, type StoreErrorKind } from '@kvd/store';
+import { StoreError, type StoreErrorKind } from '@kvd/storage';
 import type { Clock } from '../clock.js';
 
 const BACK_OFF_MIN_MS = 250;

@@ -4,7 +4,7 @@
  * permanent. It runs in a separate process, with low CPU and disk load. The daemon decides what to do about corruption.
  */
 import type { Random } from '@kvd/replica';
-import { StoreError } from '@kvd/store';
+import { StoreError } from '@kvd/storage';
 import type { Clock } from '../clock.js';
 
 const DAY_MS = 86_400_000;

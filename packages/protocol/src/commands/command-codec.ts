@@ -50,7 +50,7 @@ import {
 import type { Command, GuardableCommand, Origin, ScheduleTime, TxnCommand } from './commands.js';
 import { leaseIdCodec } from './lease-id.js';
 import { jobId } from '../operations/enqueue.js';
-import { journalName, nameCodec } from '../journals.js';
+import { journalName, nameCodec } from '../journal/journals.js';
 import {
   GUARDS_LEVEL,
   HISTORY_LEVEL,
@@ -62,8 +62,8 @@ import {
   RANGES_LEVEL,
   ROLES_LEVEL,
   TOKENS_LEVEL,
-} from './levels.js';
-import { quotaUpdate } from '../rights/quotas.js';
+} from '../cluster-version.js';
+import { quotaUpdate } from '../auth/quotas.js';
 import {
   checkTokenName,
   limitsUpdate,
@@ -77,7 +77,7 @@ import {
   type TokenId,
   tokenName,
   tokenRights,
-} from '../rights/tokens.js';
+} from '../auth/tokens.js';
 import { checkTxn, levelOfTxn, txnBytesHint, txnFields } from './txn-codec.js';
 
 /** The size of the headers and numbers of the longest command. */

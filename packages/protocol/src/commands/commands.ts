@@ -5,7 +5,7 @@
  */
 import type { ErrorCode } from '../errors.js';
 import type { TxnOperation, TxnOperationResult } from '../operations/operations.js';
-import type { QuotaUpdate } from '../rights/quotas.js';
+import type { QuotaUpdate } from '../auth/quotas.js';
 import type {
   ExtendedRights,
   Password,
@@ -13,7 +13,7 @@ import type {
   RightsUpdate,
   TokenId,
   TokenRights,
-} from '../rights/tokens.js';
+} from '../auth/tokens.js';
 import type { GUARDABLE_TYPES } from './command-fields.js';
 import type { LeaseId, Origin, Revision, SessionId } from './base-types.js';
 

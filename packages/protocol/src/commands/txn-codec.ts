@@ -20,7 +20,7 @@ import { checkDisjoint, rangesWritten } from '../operations/disjoint.js';
 import { levelOfOperation, operationCodec, type TxnOperation } from '../operations/operations.js';
 import { checkKey, checkSize, checkValue, readKey, valueCodec } from './command-fields.js';
 import type { Compare, Comparison, RangeCompare, TxnCommand } from './commands.js';
-import { MANY_RANGES_LEVEL, RANGES_LEVEL } from './levels.js';
+import { MANY_RANGES_LEVEL, RANGES_LEVEL } from '../cluster-version.js';
 
 /** Bytes of a condition or operation, besides its keys and values. */
 const PART_BYTES = 48;

@@ -2,7 +2,7 @@
  * The JSON form of a job, in the client, kvctl and HTTP. User data appears exactly as it was sent, however deeply it is
  * nested. A field that is not valid JSON or has the wrong type, because its key was written by hand, is left out.
  */
-import type { CrashRecord } from '../queues.js';
+import type { CrashRecord } from '../queue/queues.js';
 import type { StoredJob } from '../requests/responses.js';
 import {
   ifNonNegativeInteger,

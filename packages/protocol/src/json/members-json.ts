@@ -14,7 +14,7 @@
  */
 import { JsonObject, refuseAt } from './json-object.js';
 import { MEMBERS_MAX, REPLICA_ID_MAX } from '../limits.js';
-import type { MemberChange, MembersQuery, MembersReport } from '../members.js';
+import type { MemberChange, MembersQuery, MembersReport } from '../membership/members.js';
 
 const CHANGES = 'add, remove, promote, demote, readmit, move-leader, accept-quorum';
 

@@ -3,7 +3,7 @@ import { type Bytes, ownedBytes, toInt64 } from './arguments.js';
 import { keyCodec } from '../commands/command-fields.js';
 import { int64 } from '../commands/int64.js';
 import { readInt64, readKey } from '../json/txn-fields.js';
-import { read, write } from '../rights/need.js';
+import { read, write } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** Adds to the value, a signed 64-bit decimal integer. The key keeps its lease. An absent key counts as 0. */

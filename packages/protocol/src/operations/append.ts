@@ -1,13 +1,13 @@
 /** The append operation: adds an entry to a journal. */
 import { type Bytes, ownedBytes } from './arguments.js';
 import { valueCodec } from '../commands/command-fields.js';
-import { JOURNALS_LEVEL } from '../commands/levels.js';
+import { JOURNALS_LEVEL } from '../cluster-version.js';
 import type { JsonObject } from '../json/json-object.js';
 import { refuseAt } from '../json/json-object.js';
 import { readValue } from '../json/txn-fields.js';
-import { checkJournalName, journalName, journalPrefix } from '../journals.js';
+import { checkJournalName, journalName, journalPrefix } from '../journal/journals.js';
 import { uint } from '../msgpack/codec.js';
-import { newKey } from '../rights/need.js';
+import { newKey } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** Stores a value under the next index of a journal. The state machine assigns the index (journals.ts). */

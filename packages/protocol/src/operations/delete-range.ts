@@ -3,7 +3,7 @@ import { type Bytes, type RangeOptions, toBytes, toDeleteRange, toRange } from '
 import { sized } from '../commands/command-fields.js';
 import { readPrefix, readRange } from '../json/txn-fields.js';
 import { KEY_BYTES_MAX } from '../limits.js';
-import { range } from '../rights/need.js';
+import { range } from '../auth/required-permission.js';
 import { type DeleteDone, deletedResult } from './delete.js';
 import type { OperationDescription } from './operation.js';
 

@@ -3,7 +3,7 @@ import { type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec } from '../commands/command-fields.js';
 import { readKey } from '../json/txn-fields.js';
 import { uint } from '../msgpack/codec.js';
-import { write } from '../rights/need.js';
+import { write } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 export interface Delete {

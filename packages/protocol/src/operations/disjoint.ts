@@ -1,7 +1,7 @@
 /** Rejects transaction branches that write a key twice, because a revision has only one version of each key. */
 import { KvdError } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
-import type { RequiredPermission } from '../rights/need.js';
+import type { RequiredPermission } from '../auth/required-permission.js';
 import { needsOfOperation, type TxnOperation } from './operations.js';
 
 interface TextRange {

@@ -1,10 +1,10 @@
 /** The enqueue operation: adds a job to a queue. */
 import { checkText, sized } from '../commands/command-fields.js';
-import { JOBS_LEVEL, JOURNALS_LEVEL } from '../commands/levels.js';
+import { JOBS_LEVEL, JOURNALS_LEVEL } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
 import { type JsonObject, refuseAt } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
-import { checkName, nameCodec } from '../journals.js';
+import { checkName, nameCodec } from '../journal/journals.js';
 import {
   JOB_ATTEMPTS,
   JOB_ATTEMPTS_MAX,
@@ -14,8 +14,8 @@ import {
   JOB_ID_BYTES_MAX,
 } from '../limits.js';
 import { bool, type Codec, codec, fields as fieldsOf, str } from '../msgpack/codec.js';
-import { JOB_PRIORITY_MAX, queuePrefix } from '../queues.js';
-import { newKey } from '../rights/need.js';
+import { JOB_PRIORITY_MAX, queuePrefix } from '../queue/queues.js';
+import { newKey } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** The job options that the first version of queues did not have. 0 means not set. */

@@ -6,7 +6,7 @@ import { entryCodec } from '../commands/entry-codec.js';
 import { entryJson } from '../json/entry-json.js';
 import { readKey } from '../json/txn-fields.js';
 import { optional } from '../msgpack/codec.js';
-import { read } from '../rights/need.js';
+import { read } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** Reads a key. Sees what the operations before it in the branch did. */

@@ -3,15 +3,15 @@
  * removes it from its queue.
  */
 import { sized } from '../commands/command-fields.js';
-import { JOBS_LEVEL } from '../commands/levels.js';
+import { JOBS_LEVEL } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
 import { refuseAt } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
-import { checkName, nameCodec } from '../journals.js';
+import { checkName, nameCodec } from '../journal/journals.js';
 import { JOB_DATA_BYTES_MAX, JOB_DELAY_MS_MAX } from '../limits.js';
 import { bool, uint, word } from '../msgpack/codec.js';
-import { queuePrefix } from '../queues.js';
-import { newKey } from '../rights/need.js';
+import { queuePrefix } from '../queue/queues.js';
+import { newKey } from '../auth/required-permission.js';
 import { checkOptionNames } from '../text/option-names.js';
 import { bounded, checkId, jobId, readName } from './enqueue.js';
 import type { OperationDescription, ResultDescription } from './operation.js';

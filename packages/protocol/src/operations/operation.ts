@@ -1,12 +1,12 @@
 /**
  * The descriptor of one transaction operation. All code that must handle every operation is driven by it: codecs,
  * cluster versions, authorization, validation, JSON, kvctl and the client. The operations themselves are implemented in
- * packages/store/src/running/apply/txn.ts.
+ * packages/state/src/kv/txn.ts.
  */
 import type { JsonFields } from '../json/entry-json.js';
 import type { JsonObject } from '../json/json-object.js';
 import type { Codec, Fields } from '../msgpack/codec.js';
-import type { RequiredPermission } from '../rights/need.js';
+import type { RequiredPermission } from '../auth/required-permission.js';
 
 interface Tagged {
   readonly type: string;

@@ -6,7 +6,7 @@ import { KvdError } from '../errors.js';
 import type { JsonFields } from '../json/entry-json.js';
 import type { JsonObject } from '../json/json-object.js';
 import { type Codec, codec, typed, Union, type Variants } from '../msgpack/codec.js';
-import type { RequiredPermission } from '../rights/need.js';
+import type { RequiredPermission } from '../auth/required-permission.js';
 import { type Add, type AddDone, add } from './add.js';
 import { BadOption, checkOptions } from './arguments.js';
 import { type Append, type AppendDone, append } from './append.js';

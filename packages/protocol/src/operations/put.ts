@@ -1,13 +1,13 @@
 /** The put operation: stores a value under a key. */
 import { checkKeepLease, checkLease, checkOptions, type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec, valueCodec } from '../commands/command-fields.js';
-import { ETCD_LEVEL } from '../commands/levels.js';
+import { ETCD_LEVEL } from '../cluster-version.js';
 import type { LeaseId } from '../commands/base-types.js';
 import { KvdError } from '../errors.js';
 import { refuseAt } from '../json/json-object.js';
 import { readKey, readLease, readValue } from '../json/txn-fields.js';
 import { bool, type Codec, codec, record, typed, uint } from '../msgpack/codec.js';
-import { ofLease, write } from '../rights/need.js';
+import { ofLease, write } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** `lease` 0 detaches the key from any lease, unless `keepLease` is set, which keeps its current lease. */

@@ -18,8 +18,8 @@ import {
   PROMPT_LEVEL,
   TIMES_LEVEL,
   TOKENS_LEVEL,
-} from '../commands/levels.js';
-import { journalName, nameCodec } from '../journals.js';
+} from '../cluster-version.js';
+import { journalName, nameCodec } from '../journal/journals.js';
 import { membersQueryJson, parseMembersQuery } from '../json/members-json.js';
 import {
   JOB_ID_BYTES_MAX,
@@ -30,7 +30,7 @@ import {
   REQUEST_BYTES_MAX,
   TIMEOUT_MS_MAX,
 } from '../limits.js';
-import type { MembersQuery } from '../members.js';
+import type { MembersQuery } from '../membership/members.js';
 import {
   bin,
   bool,
@@ -45,7 +45,7 @@ import {
   word,
 } from '../msgpack/codec.js';
 import { JOB_STATES } from '../operations/move-job.js';
-import { needsOfCommand } from '../rights/command-needs.js';
+import { needsOfCommand } from '../auth/command-permissions.js';
 import {
   ADMIN,
   ANY_TOKEN,
@@ -55,7 +55,7 @@ import {
   ofQueue,
   range,
   read,
-} from '../rights/need.js';
+} from '../auth/required-permission.js';
 import { positionCodec, revision } from './history.js';
 
 export type Consistency = 'linearizable' | 'stale';

@@ -24,7 +24,7 @@ import {
   TOKENS_MAX,
   VALUE_BYTES_MAX,
 } from '../limits.js';
-import type { MembersReport } from '../members.js';
+import type { MembersReport } from '../membership/members.js';
 import {
   bin,
   bool,
@@ -42,7 +42,7 @@ import {
   Union,
   word,
 } from '../msgpack/codec.js';
-import { quotaCodec, usedCodec } from '../rights/quotas.js';
+import { quotaCodec, usedCodec } from '../auth/quotas.js';
 import {
   type AuthReport,
   type HeldResourceCounts,
@@ -51,7 +51,7 @@ import {
   type ReportedToken,
   roleCodec,
   tokenFields,
-} from '../rights/tokens.js';
+} from '../auth/tokens.js';
 import { historyBytesHint, positionCodec, revision, revisionCodec } from './history.js';
 import { JOB_STATES, type JobState } from '../operations/move-job.js';
 import type { CommandResult, Entry, Revision } from '../commands/commands.js';

@@ -6,9 +6,9 @@ import type { ChosenEntry, Slot, Value } from '@kvd/paxos';
 import { type CommandResult, hasCapacityFor, UsageByOwner, type TokenId } from '@kvd/protocol';
 import { compareLeaders, encodeBatch, type LeaderBallot, peekBatchBallot } from '../wire/batch.js';
 import type { ClusterClock } from '../leadership/cluster-clock.js';
-import type { FairScheduler } from './fair-scheduler.js';
+import type { FairScheduler } from '../flow-control/fair-scheduler.js';
 import type { Pending } from './pending.js';
-import { RoundRobinQueue } from './concurrency-limiter.js';
+import { RoundRobinQueue } from '../flow-control/concurrency-limiter.js';
 
 interface ProposedBatch {
   readonly ballot: LeaderBallot;

@@ -18,9 +18,9 @@ import {
   type TokenId,
   TOKENS_LEVEL,
 } from '@kvd/protocol';
-import type { FairScheduler } from './fair-scheduler.js';
+import type { FairScheduler } from '../flow-control/fair-scheduler.js';
 import type { Pending } from './pending.js';
-import { RoundRobinQueue } from './concurrency-limiter.js';
+import { RoundRobinQueue } from '../flow-control/concurrency-limiter.js';
 import type { ReplicaContext } from '../replica-context.js';
 
 /** The leader gets this many election timeouts to respond before a request is retransmitted. */

@@ -25,15 +25,15 @@ import {
 } from '@kvd/protocol';
 import type { ReplySink } from '../api.js';
 import type { ClockReading, StateMachine } from '../ports.js';
-import { TokenLimits, withToken } from './token-limits.js';
+import { TokenLimits, withToken } from '../flow-control/token-limits.js';
 import { Batcher } from './batcher.js';
-import { FairScheduler } from './fair-scheduler.js';
+import { FairScheduler } from '../flow-control/fair-scheduler.js';
 import { Forwards, DeferredResponses } from './forwards.js';
 import { JobLongPoll } from './job-long-poll.js';
 import { deadlineOf, type Outstanding, Pending } from './pending.js';
 import { StateQueue } from './state-queue.js';
 import { StateReader } from './state-reader.js';
-import { ConcurrencyLimiter } from './concurrency-limiter.js';
+import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';
 import { WorkerPresence } from './worker-presence.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { Membership } from '../membership/membership.js';

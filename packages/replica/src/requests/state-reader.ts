@@ -11,9 +11,9 @@ import {
   type Revision,
 } from '@kvd/protocol';
 import type { ClockReading, StateMachine } from '../ports.js';
-import type { FairScheduler } from './fair-scheduler.js';
+import type { FairScheduler } from '../flow-control/fair-scheduler.js';
 import type { Pending } from './pending.js';
-import { ConcurrencyLimiter } from './concurrency-limiter.js';
+import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';
 
 /** The requests that can be served from the state alone. */
 export type StateRequest = Exclude<

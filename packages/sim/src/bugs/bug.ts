@@ -4,7 +4,7 @@
  * members that bugs use are declared here.
  */
 import type { CommandResult, LeaseId, TxnCommand } from '@kvd/protocol';
-import type { KvState } from '@kvd/store';
+import type { KvState } from '@kvd/state';
 import type { ReplicaOverrides } from '../overrides.js';
 
 /** A planted bug: its name, a description, the runs that expose it, and the faulty components. */

@@ -2,7 +2,7 @@
  * Planted bugs in the data model: leases, watches, compaction, their handling in snapshots, transactions and outcomes.
  */
 import { leaseNumber } from '@kvd/protocol';
-import type { KvState } from '@kvd/store';
+import type { KvState } from '@kvd/state';
 import { afterInstall } from '../machine/observed-storage.js';
 import type { ReplicaOverrides } from '../overrides.js';
 import {

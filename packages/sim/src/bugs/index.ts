@@ -2,7 +2,7 @@
  * The list of all planted bugs (mutation testing for the invariant checkers), and the search for a seed that exposes
  * one.
  */
-import type { Violation } from '../judges/violation.js';
+import type { Violation } from '../checkers/violation.js';
 import { planOf } from '../scenarios/index.js';
 import { simulate } from '../run/world.js';
 import type { Bug } from './bug.js';

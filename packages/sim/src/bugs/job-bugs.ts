@@ -2,7 +2,7 @@
  * Planted bugs in job queues: the job dispatch that the state machine performs after a change, and time-driven
  * transitions.
  */
-import type { KvState } from '@kvd/store';
+import type { KvState } from '@kvd/state';
 import { type Bug, inClass, modelOf } from './bug.js';
 
 // The private members of the state machine that these bugs use.

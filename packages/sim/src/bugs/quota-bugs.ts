@@ -1,5 +1,5 @@
 /** Planted bugs in quotas: miscounted usage, and limits that are not enforced. */
-import type { KvState } from '@kvd/store';
+import type { KvState } from '@kvd/state';
 import { afterInstall } from '../machine/observed-storage.js';
 import { type Bug, inClass, modelOf } from './bug.js';
 

@@ -1,5 +1,5 @@
 /** Planted bugs in `Sender`, the core of `@kvd/client`. */
-import { type SenderLink, Sender, Session } from '@kvd/protocol';
+import { Sender, type SenderLink, Session } from '@kvd/client/core';
 import { type Bug, inClass } from './bug.js';
 
 const anySender = (): Sender<SenderLink> => Object.create(Sender.prototype);

@@ -3,7 +3,8 @@
  * acknowledged.
  */
 import { ZERO_BALLOT } from '@kvd/paxos';
-import { type KvState, Verification } from '@kvd/store';
+import type { KvState } from '@kvd/state';
+import { Verification } from '@kvd/directory';
 import { type Bug, inClass, insideOf, modelOf, wrap } from './bug.js';
 import { afterInstall } from '../machine/observed-storage.js';
 

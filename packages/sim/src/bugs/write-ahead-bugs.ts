@@ -1,6 +1,6 @@
 /** Planted bugs in the write-ahead log (WAL): one for each of its rules (ARCHITECTURE, "The write-ahead log"). */
 import type { LogStore } from '@kvd/replica';
-import { type WalFile, WRITE_AHEAD_LEVEL, WriteAheadLog, writesIn } from '@kvd/store';
+import { type WalFile, WRITE_AHEAD_LEVEL, WriteAheadLog, writesIn } from '@kvd/storage';
 import { type Bug, inClass, wrap } from './bug.js';
 
 interface WalInternals extends Pick<WriteAheadLog, keyof WriteAheadLog> {

@@ -4,7 +4,7 @@
  */
 import { once } from 'node:events';
 import { parentPort, Worker, workerData } from 'node:worker_threads';
-import type { Violation } from '../judges/violation.js';
+import type { Violation } from '../checkers/violation.js';
 import { planOf } from '../scenarios/index.js';
 import { times } from '../run/random.js';
 import { simulate } from '../run/world.js';

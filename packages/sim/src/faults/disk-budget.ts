@@ -5,7 +5,7 @@
  * been readmitted and that membership change is complete (MEMBERSHIP.md).
  */
 import type { Configuration, Member } from '@kvd/paxos';
-import { quorumsOf, votingMembers } from '../judges/configurations.js';
+import { quorumsOf, votingMembers } from '../checkers/configurations.js';
 import type { Host } from '../machine/host.js';
 import type { Cluster } from '../run/cluster.js';
 

@@ -1,5 +1,6 @@
 /** The options with which a simulated process opens its data directory. Some vary from one restart to the next. */
-import { DEFAULT_STATE_OPTIONS, type openMemoryDirectory } from '@kvd/store';
+import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
+import type { openMemoryDirectory } from '@kvd/directory';
 import type { Random } from '../run/random.js';
 
 /** The workload's values are about five characters long. */

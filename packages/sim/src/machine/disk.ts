@@ -2,7 +2,8 @@
  * A simulated disk: an in-memory data directory with read and write latency. It tracks the writes in flight, which a
  * crash loses. Writes complete in order. With two queues, log writes and state writes are ordered independently.
  */
-import { type MemoryContent, MemoryDisk, type Schedule, StoreError } from '@kvd/store';
+import { type MemoryContent, type Schedule, StoreError } from '@kvd/storage';
+import { MemoryDisk } from '@kvd/directory';
 import type { VirtualClock } from '../run/clock.js';
 import type { DamagedPart, WritesAtCrash } from '../plan/plan.js';
 import type { Random } from '../run/random.js';

@@ -5,18 +5,18 @@
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { LEVEL, type TokenId } from '@kvd/protocol';
-import type { ReplicaOptions, ReplicaPorts, ReplySink, StateMachine } from '@kvd/replica';
-import { Replica } from '@kvd/replica';
 import {
-  DirectoryError,
-  KvState,
-  type MemoryProcessPorts,
-  type OpenedDirectory,
-  openMemoryDirectory,
-  WRITE_AHEAD_LEVEL,
-} from '@kvd/store';
-import { checkSentFrame } from '../judges/sent-frames.js';
-import { safety } from '../judges/violation.js';
+  Replica,
+  type ReplicaOptions,
+  type ReplicaPorts,
+  type ReplySink,
+  type StateMachine,
+} from '@kvd/replica';
+import { DirectoryError, WRITE_AHEAD_LEVEL } from '@kvd/storage';
+import { KvState } from '@kvd/state';
+import { type MemoryProcessPorts, type OpenedDirectory, openMemoryDirectory } from '@kvd/directory';
+import { checkSentFrame } from '../checkers/sent-frames.js';
+import { safety } from '../checkers/violation.js';
 import { Dialler } from '../network/dialler.js';
 import type { NetworkNode } from '../network/network-node.js';
 import { writeAsAtLevel } from '../bugs/write-ahead-bugs.js';

@@ -1,9 +1,9 @@
 /** The parts of the simulated world that a machine uses. */
 import type { ReplicaId } from '@kvd/paxos';
 import type { ReplicaOptions } from '@kvd/replica';
-import type { RollbackChecker } from '../judges/rollbacks.js';
-import type { StateChecker } from '../judges/states.js';
-import type { ProtocolChecker } from '../judges/votes.js';
+import type { RollbackChecker } from '../checkers/rollbacks.js';
+import type { StateChecker } from '../checkers/states.js';
+import type { ProtocolChecker } from '../checkers/votes.js';
 import type { Network } from '../network/network.js';
 import type { NetworkNode } from '../network/network-node.js';
 import type { ReplicaOverrides } from '../overrides.js';

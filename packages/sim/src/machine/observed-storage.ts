@@ -1,8 +1,8 @@
 /** Instruments a process's stores, so that the invariant checkers observe every write, load and applied slot. */
 import type { Identity, Persist, Slot } from '@kvd/paxos';
 import type { LogStore, StateMachine } from '@kvd/replica';
-import { StoreError } from '@kvd/store';
-import { safety } from '../judges/violation.js';
+import { StoreError } from '@kvd/storage';
+import { safety } from '../checkers/violation.js';
 import { MARK } from '../run/journal.js';
 import type { VirtualDisk } from './disk.js';
 import type { MachineContext } from './machine-context.js';

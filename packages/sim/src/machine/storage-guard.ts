@@ -4,7 +4,9 @@
  * which is then restarted. A removed replica exits permanently.
  */
 import type { Replica, ReplicaFailure } from '@kvd/replica';
-import { KvState, type OpenedDirectory, StoreError } from '@kvd/store';
+import { KvState } from '@kvd/state';
+import type { OpenedDirectory } from '@kvd/directory';
+import { StoreError } from '@kvd/storage';
 
 const RECOVER_MIN_MS = 250;
 const RECOVER_MAX_MS = 10_000;

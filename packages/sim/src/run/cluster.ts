@@ -1,6 +1,6 @@
 /** The machines and invariant checkers of a run, as seen by faults, clients and scenarios. */
 import type { ReplicaId } from '@kvd/paxos';
-import type { MonotonicReadChecker } from '../judges/monotonic-reads.js';
+import type { MonotonicReadChecker } from '../checkers/monotonic-reads.js';
 import type { Host } from '../machine/host.js';
 import type { MachineContext } from '../machine/machine-context.js';
 import type { Target } from '../plan/plan.js';

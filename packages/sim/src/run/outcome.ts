@@ -1,6 +1,6 @@
 /** The result of a simulation run. */
 import type { JsonFields } from '@kvd/protocol';
-import type { Violation } from '../judges/violation.js';
+import type { Violation } from '../checkers/violation.js';
 import type { Plan } from '../plan/plan.js';
 
 export interface Outcome {

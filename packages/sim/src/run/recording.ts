@@ -5,7 +5,7 @@
 import { formatBallot } from '@kvd/paxos';
 import type { JsonFields } from '@kvd/protocol';
 import { decodePeerFrame, type PeerMessage, type Recorder, stepJson } from '@kvd/replica';
-import type { Violation } from '../judges/violation.js';
+import type { Violation } from '../checkers/violation.js';
 import type { Plan } from '../plan/plan.js';
 import type { VirtualClock } from './clock.js';
 import { times } from './random.js';

@@ -1,6 +1,6 @@
 /** Scenarios with process crashes and lagging replicas. */
 import { LEVEL } from '@kvd/protocol';
-import { liveness } from '../judges/violation.js';
+import { liveness } from '../checkers/violation.js';
 import { crash, cutOff } from '../plan/fault-random.js';
 import { rapidRestarts } from '../plan/generate-faults.js';
 import { times } from '../run/random.js';

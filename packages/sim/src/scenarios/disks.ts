@@ -1,5 +1,5 @@
 /** Scenarios with disks that are full, slow, damaged, swapped or wiped. */
-import { safety } from '../judges/violation.js';
+import { safety } from '../checkers/violation.js';
 import { crash, cutOff, wipe } from '../plan/fault-random.js';
 import type { Fault } from '../plan/plan.js';
 import {

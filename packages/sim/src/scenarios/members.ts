@@ -1,5 +1,5 @@
 /** Scenarios with membership changes: members that join, leave, lose their disks and return. */
-import { liveness, safety } from '../judges/violation.js';
+import { liveness, safety } from '../checkers/violation.js';
 import { ask, crash, cutOff, type FaultRandom, wipe } from '../plan/fault-random.js';
 import type { Fault, PlannedMemberChange, Plan } from '../plan/plan.js';
 import { times } from '../run/random.js';

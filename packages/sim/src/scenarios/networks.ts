@@ -1,5 +1,5 @@
 /** Scenarios with leaders and network links that fail and recover. */
-import { liveness } from '../judges/violation.js';
+import { liveness } from '../checkers/violation.js';
 import { crash, cutOff } from '../plan/fault-random.js';
 import { partialBroadcast, pausedLeader } from '../plan/generate-faults.js';
 import { times } from '../run/random.js';

@@ -1,5 +1,5 @@
 /** The definition of a scenario, and the fault generators, plan overrides and expectations that scenarios share. */
-import { liveness } from '../judges/violation.js';
+import { liveness } from '../checkers/violation.js';
 import { ask, type FaultRandom } from '../plan/fault-random.js';
 import type {
   ClientPlan,

@@ -1,8 +1,8 @@
 /** The client interface through which workload operations send their requests. */
 import type { Command, ErrorCode, Origin, Request, Response, TokenId } from '@kvd/protocol';
 import type { VirtualClock } from '../run/clock.js';
-import type { History } from '../judges/history.js';
-import type { Ledger } from '../judges/ledger.js';
+import type { History } from '../checkers/history.js';
+import type { Ledger } from '../checkers/ledger.js';
 import type { ClientPlan } from '../plan/plan.js';
 
 /**

@@ -16,29 +16,31 @@ import {
   errorIn,
   errorResponse,
   ERRORS,
-  KEEP_ALIVE_MS,
   KvdError,
-  type SenderLink,
   NO_ORIGIN,
-  Operation as Sent,
   operationId,
   peekCommand,
-  type SequenceNumber,
   type Request,
   type Response,
   type Revision,
-  Sender,
-  type SenderHost,
-  type Task,
   type TokenId,
 } from '@kvd/protocol';
+import {
+  KEEP_ALIVE_MS,
+  Operation as Sent,
+  Sender,
+  type SenderHost,
+  type SenderLink,
+  type SequenceNumber,
+  type Task,
+} from '@kvd/client/core';
 import type { VirtualClock } from '../run/clock.js';
-import type { History } from '../judges/history.js';
-import { isCheckedRead } from '../judges/responses.js';
-import type { Ledger } from '../judges/ledger.js';
+import type { History } from '../checkers/history.js';
+import { isCheckedRead } from '../checkers/responses.js';
+import type { Ledger } from '../checkers/ledger.js';
 import type { ClientPlan, Operation } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
-import { safety } from '../judges/violation.js';
+import { safety } from '../checkers/violation.js';
 import type { Caller, CallCallback, SequenceReservation } from './caller.js';
 import { drawFollowUp } from './follow-up.js';
 import { REFUSALS } from './historical-reads.js';

@@ -16,7 +16,7 @@ import {
   type Response,
 } from '@kvd/protocol';
 import type { DiskBudget } from '../faults/disk-budget.js';
-import { safety } from '../judges/violation.js';
+import { safety } from '../checkers/violation.js';
 import type { Host } from '../machine/host.js';
 import { type Connections, IGNORE_SERVER_FRAMES } from '../network/connections.js';
 import type { PlannedMemberChange, Plan } from '../plan/plan.js';

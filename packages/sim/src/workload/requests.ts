@@ -8,7 +8,7 @@ import {
   type Response,
   type ScanRequest,
 } from '@kvd/protocol';
-import type { InvokedOperation } from '../judges/history.js';
+import type { InvokedOperation } from '../checkers/history.js';
 import type { Operation } from '../plan/plan.js';
 import type { PlainRange } from '../reference/versions.js';
 import type { Random } from '../run/random.js';

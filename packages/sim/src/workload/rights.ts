@@ -4,7 +4,7 @@
  * replica, whichever is the leader.
  */
 import { type Command, NO_ORIGIN, tokenIdOf } from '@kvd/protocol';
-import { safety } from '../judges/violation.js';
+import { safety } from '../checkers/violation.js';
 import type { CallCallback } from './caller.js';
 import { bytes } from './keys.js';
 import { keyed, recorded, type Task } from './requests.js';

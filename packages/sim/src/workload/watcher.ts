@@ -13,8 +13,8 @@ import {
   type Revision,
   type WatchMessage,
 } from '@kvd/protocol';
-import { showEvent, showPlainEvent } from '../judges/responses.js';
-import { safety } from '../judges/violation.js';
+import { showEvent, showPlainEvent } from '../checkers/responses.js';
+import { safety } from '../checkers/violation.js';
 import { type Connections, IGNORE_SERVER_FRAMES, type WatchLink } from '../network/connections.js';
 import type { PlainRange } from '../reference/versions.js';
 import type { Cluster } from '../run/cluster.js';

@@ -3,7 +3,7 @@
  */
 import { FORMATS } from '@kvd/checker/formats';
 import { VALUE_BYTES_MAX } from '@kvd/protocol';
-import { SEED_MAX, WORKLOAD_NAMES, workloadOf } from '@kvd/trials';
+import { SEED_MAX, WORKLOAD_NAMES, workloadOf } from '@kvd/bench';
 import { usage } from '../../errors.js';
 import {
   flag,

@@ -1,0 +1,239 @@
+/**
+ * One client operation, from the call until its promise settles: the request, its deadline, and the state of its
+ * attempts.
+ *
+ * It also decides which outcome may be reported when the operation fails. 'not-done' is allowed only if no attempt can
+ * have been applied, or can still be. Otherwise the outcome is unknown, whatever later attempts return.
+ */
+import {
+  copyBytes,
+  encodeCommand,
+  type ErrorCode,
+  ERRORS,
+  KvdError,
+  type MutateRequest,
+  operationId,
+  type Origin,
+  type Outcome,
+  outcomeOf,
+  type Request,
+  type Response,
+  type SessionId,
+  withCause,
+  withOrigin,
+} from '@kvd/protocol';
+import type { SequenceNumber } from './session.js';
+
+/**
+ * The author and reason that the history records for a mutation. An empty principal means the principal of the session.
+ */
+export interface Note {
+  readonly principal: string;
+  readonly reason: string;
+}
+
+/** A mutation with a sequence number in the session, so that it is applied only once. */
+type SequencedTask =
+  | { readonly type: 'put'; readonly key: Uint8Array; readonly value: Uint8Array; readonly note: Note | null }
+  | { readonly type: 'delete'; readonly key: Uint8Array; readonly note: Note | null }
+  | {
+      readonly type: 'delete-range';
+      readonly from: Uint8Array;
+      readonly to: Uint8Array;
+      readonly note: Note | null;
+    }
+  /** Any other mutation, encoded without an origin. */
+  | { readonly type: 'numbered'; readonly command: Uint8Array; readonly note: Note | null };
+
+/** A command that changes the state but may safely be applied twice. */
+type IdempotentTask =
+  | { readonly type: 'open-session'; readonly principal: string }
+  /** An empty transaction. It keeps the session alive, and acknowledges the responses received so far. */
+  | { readonly type: 'keep-alive'; readonly origin: Origin }
+  | { readonly type: 'close-session'; readonly session: SessionId }
+  /** Any other command, encoded. */
+  | { readonly type: 'repeatable'; readonly command: Uint8Array };
+
+type WithoutTimeout<R> = R extends unknown ? Omit<R, 'timeoutMs'> : never;
+
+export type ReadTask = WithoutTimeout<Exclude<Request, MutateRequest>>;
+
+/** The request to the cluster, without the fields that each attempt sets anew. */
+export type Task = SequencedTask | IdempotentTask | ReadTask;
+
+/** The fraction of the remaining time that is withheld from the replica, so that its response arrives in time. */
+const RESPONSE_MARGIN_FRACTION = 0.1;
+/**
+ * The minimum time reserved for the response, because a replica checks its deadlines only every 100 ms. Never more than
+ * half of the remaining time.
+ */
+const RESPONSE_MARGIN_MS_MIN = 250;
+const RESPONSE_MARGIN_MS_MAX = 500;
+/** Bytes that an operation counts for, besides its key and value. */
+const OVERHEAD_BYTES = 128;
+
+export class Operation {
+  /** The id of its requests, the same on every connection; 0 until the operation is admitted. */
+  requestId = 0;
+  /** Its sequence number in the session, or null if it has none (yet). */
+  place: SequenceNumber | null = null;
+  /** Number of attempts that were sent, and neither answered nor lost. */
+  outstanding = 0;
+  /** An attempt was lost or returned 'unknown', so it may have been applied. */
+  uncertain = false;
+  settled = false;
+  /** When to retry the operation; 0 if no retry is scheduled. */
+  retryAtMs = 0;
+  refusals = 0;
+  lastError: KvdError | null = null;
+  /** Called once, after the operation has settled. */
+  onSettled: (() => void) | null = null;
+  /** The size that counts toward the client's limits in bytes. */
+  readonly bytes: number;
+  /** True if the operation gets a sequence number in the session, because it must not be applied twice. */
+  readonly isMutation: boolean;
+  /** Set once the operation's outcome is being queried from the cluster. */
+  asked = false;
+  /** The encoded command that every attempt sends, unless the operation is a read. */
+  private command: Uint8Array | null = null;
+
+  constructor(
+    public task: Task,
+    readonly timeoutMs: number,
+    readonly deadlineMs: number,
+    private readonly onAnswer: (response: Response) => void,
+    private readonly onError: (error: KvdError) => void,
+  ) {
+    this.bytes = OVERHEAD_BYTES + payloadBytes(task);
+    this.isMutation = 'note' in task;
+  }
+
+  get begunMs(): number {
+    return this.deadlineMs - this.timeoutMs;
+  }
+
+  /** Copies the caller's buffers, which the caller may modify before they are sent. */
+  ownBytes(): void {
+    const task = this.task;
+    if (task.type === 'put') this.task = { ...task, key: copyBytes(task.key), value: copyBytes(task.value) };
+    else if (task.type === 'delete') this.task = { ...task, key: copyBytes(task.key) };
+  }
+
+  /**
+   * Builds the request for an attempt that is made now.
+   * @throws KvdError KVD_TOO_LARGE: with its sequence number, the command is too large
+   */
+  request(nowMs: number): Request {
+    const leftMs = Math.max(1, this.deadlineMs - nowMs);
+    const marginMs = Math.min(
+      Math.max(leftMs * RESPONSE_MARGIN_FRACTION, RESPONSE_MARGIN_MS_MIN),
+      RESPONSE_MARGIN_MS_MAX,
+      leftMs / 2,
+    );
+    const timeoutMs = Math.max(1, Math.floor(leftMs - marginMs));
+    const { task } = this;
+    if ('note' in task)
+      return { type: 'mutate', timeoutMs, command: (this.command ??= numbered(task, this.place)) };
+    if (task.type === 'get') {
+      const { consistency, key, revision } = task;
+      return { type: 'get', timeoutMs, consistency, key, revision };
+    }
+    if (isRead(task)) return { ...task, timeoutMs };
+    return { type: 'mutate', timeoutMs, command: (this.command ??= commandOf(task)) };
+  }
+
+  succeed(response: Response): void {
+    if (this.settled) return;
+    this.settled = true;
+    if (this.place !== null) this.place.state = 'known';
+    this.onAnswer(response);
+    this.onSettled?.();
+  }
+
+  fail(error: KvdError): void {
+    if (this.settled) return;
+    this.settled = true;
+    const { place } = this;
+    if (place !== null) place.state = error.outcome === 'unknown' ? 'unknown' : 'known';
+    if (place?.state === 'unknown') error.operationId = operationId(place.session, place.sequence);
+    this.onError(error);
+    this.onSettled?.();
+  }
+
+  /** True if an attempt may have been applied, or may still be. Valid until a response shows otherwise. */
+  get mayHaveHappened(): boolean {
+    return (this.isMutation || this.task.type === 'repeatable') && (this.uncertain || this.outstanding > 0);
+  }
+
+  /** Returns the error to fail with when the last response was `error`, which may apply to only one attempt. */
+  verdict(error: KvdError): KvdError {
+    if (!this.mayHaveHappened || error.outcome === 'unknown') return error;
+    if (outcomeOf(error.code, true) === 'not-done') return error;
+    const code: ErrorCode = ERRORS[error.code].retry ? 'KVD_OUTCOME_UNKNOWN' : error.code;
+    return withCause(
+      new KvdError(
+        code,
+        `an earlier attempt may have been carried out; the last one: ${error.message}`,
+        'unknown',
+      ),
+      error,
+    );
+  }
+
+  /** The time of its next retry or its deadline, whichever is earlier. */
+  get nextStepMs(): number {
+    return this.retryAtMs > 0 ? Math.min(this.retryAtMs, this.deadlineMs) : this.deadlineMs;
+  }
+
+  /** Returns the error to fail with when the deadline has passed. */
+  timeoutError(whyNeverSent: string): KvdError {
+    const last = this.lastError;
+    const after = `after ${this.timeoutMs} ms${last === null ? '' : ` (last: ${last.code} ${last.message})`}`;
+    if (this.requestId === 0)
+      return new KvdError('KVD_UNAVAILABLE', `never sent, given up ${after}: ${whyNeverSent}`);
+    if (this.mayHaveHappened) return new KvdError('KVD_OUTCOME_UNKNOWN', `sent, but not answered ${after}`);
+    if (last !== null && this.outstanding === 0) return last;
+    if (this.isMutation || this.task.type === 'repeatable')
+      return new KvdError('KVD_UNAVAILABLE', `nothing was done, given up ${after}`);
+    return new KvdError('KVD_TIMEOUT', `not answered ${after}`);
+  }
+}
+
+/** The error for a response of a type that the request cannot have. */
+export function unexpected(response: Response, outcome: Outcome): KvdError {
+  const type = response.type === 'result' ? response.result.type : response.type;
+  return new KvdError('KVD_INTERNAL', `the replica sent an answer of type '${type}'`, outcome);
+}
+
+function payloadBytes(task: Task): number {
+  if (task.type === 'put') return task.key.length + task.value.length;
+  return 'command' in task ? task.command.length : 'key' in task ? task.key.length : 0;
+}
+
+const REPEATABLE: ReadonlySet<Task['type']> = new Set([
+  'open-session',
+  'keep-alive',
+  'close-session',
+  'repeatable',
+]);
+
+function isRead(task: IdempotentTask | ReadTask): task is ReadTask {
+  return !REPEATABLE.has(task.type);
+}
+
+/** Encodes the command of a mutation that has its sequence number. */
+function numbered(task: SequencedTask, origin: Origin | null): Uint8Array {
+  if (origin === null) throw new Error('a mutation has no number');
+  let command: Uint8Array;
+  // Not `...task`: copying the fields by name is faster, and every put comes through here.
+  if (task.type === 'put') command = encodeCommand({ type: 'put', origin, key: task.key, value: task.value });
+  else if (task.type === 'numbered') command = withOrigin(task.command, origin);
+  else command = encodeCommand({ ...task, origin });
+  return task.note === null ? command : encodeCommand({ type: 'noted', ...task.note, command });
+}
+
+function commandOf(task: IdempotentTask): Uint8Array {
+  if (task.type === 'repeatable') return task.command;
+  if (task.type !== 'keep-alive') return encodeCommand(task);
+  return encodeCommand({ type: 'txn', origin: task.origin, compares: [], success: [], failure: [] });
+}

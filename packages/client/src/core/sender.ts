@@ -1,0 +1,394 @@
+/**
+ * The client's request state machine, which takes every operation from the call to its response. It queues operations
+ * beyond the in-flight limits, opens a session and assigns sequence numbers to mutations, retries requests that were
+ * lost or temporarily rejected, and fails those that time out (PROTOCOL, "Exactly once").
+ *
+ * Sans-I/O: it has no I/O, clock, timer or promise. Each input carries the current time, and effects go to a
+ * `SenderHost`. `@kvd/client` and the simulator's clients therefore run this same code.
+ *
+ * An operation that may have been applied never fails with 'not-done' (operation.ts).
+ */
+import {
+  type CommandResult,
+  encodeCommand,
+  type ErrorCode,
+  errorIn,
+  ERRORS,
+  KvdError,
+  type Response,
+  SESSION_IN_FLIGHT_MAX,
+  SESSION_TTL_MS,
+  withCause,
+} from '@kvd/protocol';
+import { Backlog, type BacklogBounds } from './backlog.js';
+import { Operation, type Task, unexpected } from './operation.js';
+import { type SequenceNumber, Session } from './session.js';
+
+/** A connection to one replica. */
+export interface SenderLink {
+  /** The operations awaiting a response on this link, by request id. The sender maintains it. */
+  readonly outstanding: Map<number, Operation>;
+  /** Sends `operation.request(nowMs)`. An exception fails the operation. */
+  send(operation: Operation, nowMs: number): void;
+}
+
+/** Provides the links and the timer. */
+export interface SenderHost<L extends SenderLink> {
+  /** The active link. */
+  readonly current: L | null;
+  nextRequestId(): number;
+  /** Called when the replica on this link has completed a request. */
+  useful(link: L, nowMs: number): void;
+  /**
+   * Called when the replica has rejected a request. Returns true if only the link was at fault, so that another link
+   * may succeed.
+   */
+  refused(link: L, code: ErrorCode): boolean;
+}
+
+export interface SenderOptions extends BacklogBounds {
+  readonly principal: string;
+  readonly inFlightMax: number;
+  readonly inFlightBytesMax: number;
+  /** The timeout of one attempt to open a session or keep it alive. */
+  readonly controlTimeoutMs: number;
+  readonly random: () => number;
+  /** Requests a call of wake() at this time or soon after. One call satisfies all earlier requests. */
+  readonly wakeAt: (atMs: number) => void;
+}
+
+/** How often an idle session is kept alive, in ms. */
+export const KEEP_ALIVE_MS = SESSION_TTL_MS / 4;
+const RETRY_MS_MIN = 20;
+const RETRY_MS_MAX = 1_000;
+/**
+ * An operation with less time left is not retried: the response would arrive too late, and the outcome, so far
+ * definitely 'not-done', would become unknown.
+ */
+const ATTEMPT_MS_MIN = 200;
+/**
+ * How many more sequence numbers a session issues after an operation with an unknown outcome. The replicas retain all
+ * results from that operation on. After that a new session is opened, and the old one expires on its own.
+ */
+const AFTER_UNKNOWN_MAX = 1024;
+
+export class Sender<L extends SenderLink> {
+  /** Null while none is open. */
+  session: Session | null = null;
+  private isOpening = false;
+  /** The last error from an attempt to open a session. */
+  private refusal: KvdError | null = null;
+  private readonly backlog: Backlog;
+  /** Operations that are in flight or waiting for a retry, in admission order. */
+  private readonly admitted = new Map<number, Operation>();
+  private admittedBytes = 0;
+  /** The links that have become ready and have not been lost. */
+  private readonly lines = new Set<L>();
+  /** The time of the latest input. */
+  private nowMs = 0;
+
+  constructor(
+    private readonly host: SenderHost<L>,
+    private readonly options: SenderOptions,
+  ) {
+    this.backlog = new Backlog(options);
+  }
+
+  /** True when no operation is in flight or queued. */
+  get isIdle(): boolean {
+    return this.admitted.size === 0 && this.backlog.length === 0;
+  }
+
+  // Operations
+
+  /**
+   * Sends the operation as soon as the in-flight limits allow, and retries until it gets a response or times out.
+   * @throws KvdError KVD_OVERLOADED: too many operations are queued
+   */
+  begin(operation: Operation): void {
+    this.nowMs = operation.begunMs;
+    if (!this.backlog.isBehind(operation) && this.hasRoomFor(operation)) this.admit(operation);
+    else {
+      this.backlog.push(operation);
+      this.pump();
+    }
+    this.options.wakeAt(operation.deadlineMs);
+  }
+
+  /** Fails the operation with this error. */
+  end(operation: Operation, error: KvdError): void {
+    this.release(operation);
+    operation.fail(error);
+  }
+
+  /** Fails all operations. Each error's outcome indicates whether the operation may have been applied. */
+  endAll(code: ErrorCode, message: string): void {
+    for (const operation of this.operations())
+      this.end(operation, new KvdError(code, message, operation.mayHaveHappened ? 'unknown' : 'not-done'));
+    this.backlog.sift();
+  }
+
+  /**
+   * Fails operations that have timed out, and retries those that are due. The second argument explains why there is no
+   * link, for error messages.
+   */
+  wake(nowMs: number, whyNoLink: string): void {
+    this.nowMs = nowMs;
+    for (const operation of this.operations()) {
+      if (operation.settled) continue;
+      if (operation.deadlineMs <= nowMs)
+        this.end(operation, operation.timeoutError(this.whyWaiting(operation, whyNoLink)));
+      else if (operation.retryAtMs > 0 && operation.retryAtMs <= nowMs) this.send(operation);
+      if (!operation.settled) this.options.wakeAt(operation.nextStepMs);
+    }
+    this.backlog.sift();
+    this.pump();
+  }
+
+  private operations(): Operation[] {
+    return [...this.admitted.values(), ...this.backlog];
+  }
+
+  private whyWaiting({ isMutation }: Operation, whyNoLink: string): string {
+    if (this.host.current === null) return whyNoLink;
+    if (!isMutation || this.session !== null) return 'too much was in flight';
+    return this.refusal?.message ?? 'no session could be opened: there is no leader, or it has no majority';
+  }
+
+  /** Admits queued operations as far as the in-flight limits allow. */
+  private pump(): void {
+    this.backlog.drain(this.hasRoomFor, this.admit);
+    if (this.backlog.mutations.length > 0) this.openSession(this.nowMs);
+  }
+
+  private readonly hasRoomFor = (operation: Operation): boolean => {
+    const { size } = this.admitted;
+    if (this.host.current === null || size >= this.options.inFlightMax) return false;
+    if (size > 0 && this.admittedBytes + operation.bytes > this.options.inFlightBytesMax) return false;
+    return !operation.isMutation || this.mayNumber(this.nowMs);
+  };
+
+  /**
+   * Assigns the request id, and the sequence number of a mutation, and sends the operation. Does not check the limits.
+   */
+  private readonly admit = (operation: Operation): void => {
+    operation.requestId = this.host.nextRequestId();
+    if (operation.isMutation) operation.place = this.session?.number() ?? null;
+    this.admitted.set(operation.requestId, operation);
+    this.admittedBytes += operation.bytes;
+    this.send(operation);
+  };
+
+  /** If there is no link, the operation is sent as soon as there is one. */
+  private send(operation: Operation, link = this.host.current): void {
+    operation.retryAtMs = 0;
+    if (link === null) return;
+    link.outstanding.set(operation.requestId, operation);
+    operation.outstanding++;
+    try {
+      link.send(operation, this.nowMs);
+    } catch (error) {
+      forget(link, operation);
+      const refusal =
+        error instanceof KvdError ? error : new KvdError('KVD_INTERNAL', String(error), 'not-done');
+      this.end(operation, operation.verdict(refusal));
+    }
+  }
+
+  /** Removes an operation that ends from all lists. */
+  private release(operation: Operation): void {
+    if (!this.admitted.delete(operation.requestId)) return;
+    this.admittedBytes -= operation.bytes;
+    if (operation.outstanding > 0) for (const link of this.lines) forget(link, operation);
+  }
+
+  // Responses
+
+  onAnswer(link: L, requestId: number, response: Response, nowMs: number): void {
+    this.nowMs = nowMs;
+    const operation = link.outstanding.get(requestId);
+    if (operation === undefined) return;
+    forget(link, operation);
+    const error = errorIn(response);
+    if (error === null) {
+      this.sessionOf(operation)?.used(operation.begunMs);
+      this.host.useful(link, nowMs);
+      this.release(operation);
+      operation.succeed(response);
+    } else {
+      // The cluster may be overloaded by the results that it retains for this client.
+      if (response.type === 'result' && error.code === 'KVD_OVERLOADED') this.acknowledge(false);
+      this.onRefusal(operation, link, new KvdError(error.code, error.message, error.outcome));
+    }
+    if (this.backlog.length > 0) this.pump();
+  }
+
+  private onRefusal(operation: Operation, link: L, error: KvdError): void {
+    if (error.outcome === 'unknown') operation.uncertain = true;
+    if (operation.asked) return;
+    operation.lastError = error;
+    if (operation.task.type === 'open-session') this.refusal = error;
+    if (error.code === 'KVD_SESSION_EXPIRED' && this.sessionOf(operation) !== null) this.session = null;
+    if (this.host.refused(link, error.code) || ERRORS[error.code].retry) {
+      if (operation.outstanding === 0) this.retryLater(operation, error);
+      return;
+    }
+    const verdict = operation.verdict(error);
+    const { place } = operation;
+    if (verdict === error || place === null) this.end(operation, verdict);
+    else this.resolveOutcome(operation, place, error);
+  }
+
+  private retryLater(operation: Operation, error: KvdError): void {
+    const backOffMs = Math.min(RETRY_MS_MAX, RETRY_MS_MIN * 2 ** operation.refusals++);
+    operation.retryAtMs = this.nowMs + backOffMs * (0.5 + this.options.random() / 2);
+    if (operation.retryAtMs + ATTEMPT_MS_MIN > operation.deadlineMs)
+      this.end(operation, operation.verdict(error));
+    else this.options.wakeAt(operation.retryAtMs);
+  }
+
+  /**
+   * Queries the outcome of an operation that was rejected but may have been applied by an earlier attempt. The query
+   * fences the operation, so it ends with a definite outcome.
+   */
+  private resolveOutcome(
+    operation: Operation,
+    { session, sequence }: SequenceNumber,
+    refusal: KvdError,
+  ): void {
+    operation.asked = true;
+    // The operation is not sent again meanwhile.
+    operation.retryAtMs = Number.POSITIVE_INFINITY;
+    const command = encodeCommand({ type: 'outcome', session, sequence });
+    this.control({ type: 'repeatable', command }, operation.deadlineMs - this.nowMs, (answer) => {
+      const outcome = answer instanceof KvdError || answer.type !== 'outcome' ? null : answer.outcome;
+      if (outcome?.status === 'applied') {
+        this.release(operation);
+        operation.succeed({ type: 'result', result: outcome.result });
+      } else this.end(operation, outcome?.status === 'never' ? refusal : operation.verdict(refusal));
+    });
+  }
+
+  /** Sends one of the sender's own control requests, bypassing the queues. */
+  private control(task: Task, timeoutMs: number, then: (answer: CommandResult | KvdError) => void): void {
+    const onAnswer = (response: Response): void =>
+      then(response.type === 'result' ? response.result : unexpected(response, 'not-done'));
+    const operation = new Operation(task, timeoutMs, this.nowMs + timeoutMs, onAnswer, then);
+    this.admit(operation);
+    this.options.wakeAt(operation.deadlineMs);
+  }
+
+  // Links
+
+  /**
+   * Called when a link has become the active one. `overtake`: also resend on it the requests that are outstanding on
+   * other links.
+   */
+  onLineReady(link: L, overtake: boolean, nowMs: number): void {
+    this.nowMs = nowMs;
+    this.lines.add(link);
+    for (const operation of this.admitted.values()) {
+      const elsewhere = operation.outstanding > 0 && !overtake;
+      if (elsewhere || operation.retryAtMs > 0 || link.outstanding.has(operation.requestId)) continue;
+      this.send(operation, link);
+    }
+    this.pump();
+  }
+
+  /** Called when a link has broken and is no longer in use. Requests sent on it may have been applied. */
+  onLineLost(link: L, nowMs: number): void {
+    this.nowMs = nowMs;
+    this.lines.delete(link);
+    for (const operation of link.outstanding.values()) {
+      forget(link, operation);
+      operation.uncertain = true;
+      if (!operation.settled && !operation.asked && operation.outstanding === 0) this.send(operation);
+    }
+  }
+
+  // The session
+
+  /**
+   * Returns whether another mutation can get a sequence number. Abandons a session that should issue no more, so that a
+   * new one is opened.
+   */
+  mayNumber(nowMs: number): boolean {
+    const { session } = this;
+    if (session === null) return false;
+    // Only while nothing depends on the session: a new one is better than an error.
+    const isStale = session.isStale(nowMs) && !session.has('under-way');
+    const { kept } = session;
+    if (isStale || (kept >= AFTER_UNKNOWN_MAX && session.isPinned)) this.session = null;
+    return this.session !== null && kept < SESSION_IN_FLIGHT_MAX;
+  }
+
+  /** Opens a session, unless one is open or being opened, or there is no link. */
+  openSession(nowMs: number): void {
+    if (this.session !== null || this.isOpening || this.host.current === null) return;
+    this.nowMs = nowMs;
+    this.isOpening = true;
+    const { principal, controlTimeoutMs } = this.options;
+    this.control({ type: 'open-session', principal }, controlTimeoutMs, (answer) => {
+      this.isOpening = false;
+      if (answer instanceof KvdError) this.onNoSession(answer);
+      else if (answer.type === 'session') {
+        this.session = new Session(answer.session, this.nowMs);
+        this.refusal = null;
+      } else
+        this.onNoSession(
+          new KvdError('KVD_INTERNAL', 'the replica did not answer with a session', 'not-done'),
+        );
+    });
+  }
+
+  /** Fails the mutations that are waiting for a session, unless the error is retryable. */
+  private onNoSession(error: KvdError): void {
+    if (ERRORS[error.code].retry) return;
+    const code = error.outcome === 'unknown' ? 'KVD_UNAVAILABLE' : error.code;
+    const message = `no session could be opened: ${error.message}`;
+    for (const waiting of this.backlog.mutations)
+      waiting.fail(withCause(new KvdError(code, message, 'not-done'), error));
+  }
+
+  /** Keeps the session alive if it is idle. To be called several times in KEEP_ALIVE_MS. */
+  keepAlive(nowMs: number): void {
+    this.nowMs = nowMs;
+    if (nowMs - (this.session?.usedMs ?? nowMs) >= KEEP_ALIVE_MS) this.acknowledge(true);
+  }
+
+  /**
+   * Sends the replicas what a mutation would carry: proof that the client is alive, and an acknowledgment of the
+   * results received. `always`: send it even if there is nothing new to acknowledge.
+   */
+  private acknowledge(always: boolean): void {
+    const { session } = this;
+    if (session === null || !(always || session.lowestUnanswered() > session.toldLowest)) return;
+    // An empty transaction leaves no result, so the next mutation can reuse its sequence number.
+    this.control({ type: 'keep-alive', origin: session.tell() }, this.options.controlTimeoutMs, (answer) => {
+      // Without a response the session may expire; the next mutation then opens another.
+      if (answer instanceof KvdError) session.toldLowest = 0;
+    });
+  }
+
+  /**
+   * Closes the session, which saves the cluster some space, and calls `done`. A session with an unknown outcome is left
+   * open, because the application may still query that outcome.
+   */
+  closeSession(nowMs: number, timeoutMs: number, done: () => void): void {
+    this.nowMs = nowMs;
+    const { session } = this;
+    if (session === null || session.has('unknown') || this.host.current === null) done();
+    else this.control({ type: 'close-session', session: session.id }, timeoutMs, done);
+  }
+
+  /** The open session, if the operation is in it. */
+  private sessionOf({ task, place }: Operation): Session | null {
+    const origin = task.type === 'keep-alive' ? task.origin : place;
+    return origin?.session === this.session?.id ? this.session : null;
+  }
+}
+
+/** Removes the operation from the requests outstanding on this link. */
+function forget(link: SenderLink, operation: Operation): void {
+  if (link.outstanding.delete(operation.requestId)) operation.outstanding--;
+}

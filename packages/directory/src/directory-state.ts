@@ -1,0 +1,72 @@
+/** Creates or opens the state in a data directory, and drops it if it is unusable. */
+import { damaged, type LoadedLog, loadFrom, type OrderedStore, writeAll } from '@kvd/storage';
+import { formatStateOps, freshState, type LoadedState, loadState } from '@kvd/state';
+import type { DirectoryDisk } from './directory-disk.js';
+import { recordRepair } from './repairs.js';
+import { damageIn, readMarkerFile, opening } from './stores.js';
+
+/** Prefix of the text in `state-condemned` once the state has been dropped: state/ is then incomplete. */
+const DROPPED = 'dropped: ';
+
+export interface OpenedState {
+  readonly store: OrderedStore;
+  readonly loaded: LoadedState;
+}
+
+export async function createState(disk: DirectoryDisk): Promise<OpenedState> {
+  // Values of an earlier state must not be mistaken for this one's.
+  disk.remove(['values']);
+  const store = await opening(disk, () => disk.openState(true));
+  await writeAll(store, formatStateOps());
+  return { store, loaded: freshState() };
+}
+
+/**
+ * Opens the state. A state that is missing, damaged or marked as corrupt (condemned) is dropped, and then rebuilt from
+ * the log or from another replica. `damage` is what verification found. A dropped state is reported in `setAside`.
+ */
+export async function openState(
+  disk: DirectoryDisk,
+  setAside: string[],
+  damage: string | null,
+  log: LoadedLog,
+): Promise<OpenedState> {
+  const condemned = readMarkerFile(disk, 'state-condemned');
+  let reason = condemned ?? damage;
+  if (reason === null) {
+    try {
+      const store = await opening(disk, () => disk.openState(false));
+      return { store, loaded: await loadFrom(store, loadState) };
+    } catch (error) {
+      reason = damageIn(error);
+    }
+  }
+  if (!condemned?.startsWith(DROPPED) && !canBeRebuilt(log)) {
+    const why = 'its log does not reach back to the beginning, and no other member keeps one';
+    const remedy = 'it was left as it is: kvctl recover plan shows what can still be read';
+    throw damaged(`the state is damaged (${reason}), ${why}; ${remedy}`);
+  }
+  await disk.mustAnswer();
+  // The dropped state is kept until the next one is dropped, in case all replicas wrongly dropped theirs. After a crash
+  // at this point, state/ is incomplete and must not replace the one that was kept.
+  if (condemned?.startsWith(DROPPED)) {
+    disk.remove(['state', 'values']);
+  } else {
+    recordRepair(disk, 'state', reason);
+    disk.dropState();
+    disk.writeText('state-condemned', DROPPED + reason);
+  }
+  const created = await createState(disk);
+  disk.remove(['state-condemned']);
+  const why = reason.startsWith(DROPPED) ? reason.slice(DROPPED.length) : reason;
+  setAside.push(`the state was dropped and is being rebuilt: ${why}`);
+  return created;
+}
+
+/** True if the log goes back to the beginning, or another member keeps a state. */
+function canBeRebuilt({ head, recovered }: LoadedLog): boolean {
+  const latest = recovered.configurations.at(-1)?.configuration;
+  if (head.cutThrough === 0 || latest === undefined) return true;
+  const { replicaId } = recovered.identity;
+  return latest.members.some((member) => member.replicaId !== replicaId && member.role !== 'witness');
+}

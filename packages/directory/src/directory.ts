@@ -1,0 +1,431 @@
+/**
+ * Opens a replica's data directory (ARCHITECTURE, "The log"). A new directory is formatted, another replica's is
+ * rejected, and a used one is verified. A damaged one is quarantined ("set aside"): renamed, but never deleted or
+ * repaired. Only a state may be dropped, because its log or another replica can rebuild it.
+ *
+ * Its files are described at `Part` (directory-disk.ts).
+ */
+import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
+import { foundingMembers, LEVEL, namesMembers } from '@kvd/protocol';
+import type { Done } from '@kvd/replica';
+import {
+  closed,
+  type CompactableStore,
+  damaged,
+  DirectoryError,
+  formatLogOps,
+  formatSide,
+  freshLog,
+  type LoadedLog,
+  loadFrom,
+  loadLog,
+  OrderedLogStore,
+  StoreError,
+  writeAll,
+} from '@kvd/storage';
+import { DEFAULT_STATE_OPTIONS, KvState, type KvStateOptions, WitnessState } from '@kvd/state';
+import type { DiskWaitOptions } from './verify/reader-process.js';
+import type { DirectoryDisk, StorePart } from './directory-disk.js';
+import { createState, openState, type OpenedState } from './directory-state.js';
+import {
+  type DirectoryIdentity,
+  decodeIdentity,
+  encodeIdentity,
+  FORMAT_OF_LEVEL_0,
+  FORMAT_VERSION,
+} from './identity-file.js';
+import { recordRepair, type Repair, repairsIn } from './repairs.js';
+import { damageIn, readMarkerFile, opening, withReserveFallback } from './stores.js';
+
+export interface DirectoryRequest {
+  readonly replicaId: ReplicaId;
+  /**
+   * The founding members as `ID=HOST:PORT,…`, needed to format a directory. If empty, a new directory joins an existing
+   * cluster. A used directory keeps its own list; if a list is given, it must match either its founders or the members
+   * that it has recorded.
+   */
+  readonly founding: string | null;
+  readonly state?: KvStateOptions;
+  /** True for a witness, which never keeps a state. Default: as recorded in the directory, otherwise false. */
+  readonly witness?: boolean;
+  /** Whether to keep a reserve file, whose space is released when the disk is full. Default: true. */
+  readonly reserve?: boolean;
+  /** How to wait for an unresponsive disk. */
+  readonly patience?: DiskWaitOptions;
+}
+
+export interface OpenedDirectory {
+  readonly log: OrderedLogStore;
+  readonly state: KvState | WitnessState;
+  readonly identity: Identity;
+  /** Empty if it is not known yet. */
+  readonly clusterId: ClusterId;
+  readonly foundingList: string;
+  /**
+   * Permanently false once the directory has been quarantined: the replica then takes no part in founding a cluster.
+   */
+  readonly mayFound: boolean;
+  /** True if the directory was formatted at this startup. */
+  readonly isNew: boolean;
+  /** Human-readable messages: what was quarantined or dropped at this startup, and why. */
+  readonly setAside: readonly string[];
+  /** What was quarantined or dropped at this and earlier startups, oldest first. */
+  readonly repairs: readonly Repair[];
+  /** Records that the state was rebuilt while the replica was running. Returns all repairs. Synced. */
+  noteRebuilt(reason: string): readonly Repair[];
+  /**
+   * Writes the cluster id. Synced.
+   * @throws DirectoryError foreign: the directory has a different cluster id
+   */
+  setClusterId(clusterId: ClusterId): void;
+  /** Makes the next startup drop the state, because a scrub failed or a majority contradicts it. Synced. */
+  condemnState(reason: string): void;
+  /** Makes the next startup quarantine everything, because the log lost a promise (S5). Synced. */
+  condemnLog(reason: string): void;
+  /** Makes the next startup quarantine everything and join another cluster. Synced. */
+  leaveCluster(reason: string): void;
+  /** Records that the replica was removed. From now on, opening the directory fails with `message`. Synced. */
+  noteRemoved(message: string): void;
+  /** Allocates the reserve file (true), or releases it (false). Throws if there is not enough disk space. */
+  setReserve(held: boolean): void;
+  /** False while the disk is so full that the reserve has been released. */
+  hasReserve(): boolean;
+  close(): Promise<void>;
+}
+
+/** The parts that formatting creates before the identity file. */
+const FORMATTED = ['log', 'state', 'values', 'acknowledged'] as const;
+/**
+ * The parts that are quarantined. `identity.json` is only copied, because it must identify the directory's owner until
+ * a new one replaces it.
+ */
+const QUARANTINED_PARTS = [...FORMATTED, 'state-condemned', 'log-condemned'] as const;
+const NO_CLUSTER = '';
+
+/**
+ * @throws DirectoryError the directory cannot be used; nothing in it was changed
+ * @throws StoreError the disk failed
+ */
+export async function openOnDisk(disk: DirectoryDisk, request: DirectoryRequest): Promise<OpenedDirectory> {
+  const { founding, witness } = request;
+  const context: OpenContext = {
+    disk,
+    request,
+    founding,
+    witness,
+    clusterId: NO_CLUSTER,
+    mayFound: true,
+    setAside: [],
+  };
+  const present = await inspectDirectory(context);
+  if (present === null) return format(context);
+  const parts: readonly StorePart[] = isWitness(context) ? ['log'] : ['log', 'state'];
+  const { logDamage, stateDamage } = await withReserveFallback(disk, () => disk.verify(parts));
+  return logDamage === null
+    ? open(context, present, stateDamage)
+    : quarantineAndFormat(context, 'log-damaged', logDamage);
+}
+
+/** The state of one attempt to open a directory. */
+interface OpenContext {
+  readonly disk: DirectoryDisk;
+  readonly request: DirectoryRequest;
+  /** The founding list recorded in the directory, otherwise the requested one. */
+  founding: string | null;
+  witness: boolean | undefined;
+  clusterId: ClusterId;
+  /** False as soon as something shows that the directory was used before. */
+  mayFound: boolean;
+  readonly setAside: string[];
+}
+
+function isWitness({ witness }: OpenContext): boolean {
+  return witness ?? false;
+}
+
+/** The identity of a directory that can be opened; null if it has to be formatted. */
+async function inspectDirectory(context: OpenContext): Promise<DirectoryIdentity | null> {
+  const { disk } = context;
+  if (disk.exists('formatting')) {
+    // The replica sends no promise before formatting completes, so nothing is lost. If another process is formatting,
+    // it holds the lock.
+    await refuseIfLocked(disk);
+    disk.remove(FORMATTED);
+    adoptAfterInterruptedFormat(context);
+    return null;
+  }
+  const used = FORMATTED.some((part) => disk.exists(part));
+  const hasIdentity = disk.exists('identity.json');
+  if (!hasIdentity && !disk.exists('acknowledged')) refuseUnknownSubdirectories(disk);
+  if (!hasIdentity && !used) return null;
+  let reason = 'the identity file is missing';
+  try {
+    const text = disk.readText('identity.json');
+    if (text !== null) {
+      const identity = decodeIdentity(text);
+      adopt(context, identity);
+      const condemned = readMarkerFile(disk, 'log-condemned');
+      if (disk.exists('log') && condemned === null) return identity;
+      reason = condemned ?? 'log/ is missing';
+    }
+  } catch (error) {
+    if (!(error instanceof StoreError)) throw error;
+    reason = error.message;
+  }
+  refuseIfRemoved(disk);
+  await refuseIfLocked(disk);
+  await quarantine(context, 'log-lost', reason);
+  return null;
+}
+
+/** Rejects a directory that has unknown subdirectories, unless something shows that a replica has used it. */
+function refuseUnknownSubdirectories(disk: DirectoryDisk): void {
+  if (disk.exists('set-aside') || disk.exists('removed')) return;
+  const strangers = disk.strangers();
+  if (strangers.length === 0) return;
+  const [first, second, ...more] = strangers;
+  const named = [first, second].filter(Boolean).join(', ') + (more.length > 0 ? ' and more' : '');
+  const message = `${disk.name} is not a replica's directory, it has other folders: ${named}; give an empty or a new one`;
+  throw new DirectoryError('foreign', message);
+}
+
+/** After interrupted formatting: adopts the identity file, which is either the old one or already the new one. */
+function adoptAfterInterruptedFormat(context: OpenContext): void {
+  try {
+    const text = context.disk.readText('identity.json');
+    if (text !== null) adopt(context, decodeIdentity(text));
+  } catch (error) {
+    if (!(error instanceof StoreError)) throw error;
+  }
+}
+
+/**
+ * Fills in from the identity file whatever the request does not specify.
+ * @throws DirectoryError foreign, and others
+ */
+function adopt(context: OpenContext, identity: DirectoryIdentity): void {
+  checkOwner(context.disk, context.request, identity);
+  context.witness ??= identity.witness;
+  checkKind(context, identity);
+  refuseIfRemoved(context.disk);
+  context.founding = identity.founding;
+  context.clusterId = identity.clusterId;
+  context.mayFound &&= identity.mayFound;
+}
+
+async function quarantine(context: OpenContext, label: string, reason: string): Promise<void> {
+  await context.disk.mustAnswer();
+  recordRepair(context.disk, 'log', reason);
+  const quarantinePath = context.disk.setAside(QUARANTINED_PARTS, label, reason);
+  context.setAside.push(`${reason}; what there was is kept in ${quarantinePath}`);
+}
+
+async function refuseIfLocked(disk: DirectoryDisk): Promise<void> {
+  if (disk.exists('log')) await withReserveFallback(disk, () => disk.verify(['log']));
+}
+
+/** A removed replica must not rejoin, even with a reformatted directory. */
+function refuseIfRemoved(disk: DirectoryDisk): void {
+  const message = readMarkerFile(disk, 'removed');
+  if (message !== null) throw new DirectoryError('removed', message);
+}
+
+/** A directory of another replica or format is rejected, not quarantined. */
+function checkOwner(disk: DirectoryDisk, request: DirectoryRequest, identity: DirectoryIdentity): void {
+  if (identity.format < FORMAT_OF_LEVEL_0) {
+    const what = `${disk.name} has format ${identity.format}, which no release of kvd wrote; nothing was changed`;
+    const remedy =
+      'start release 0.1.0 (8ece245) on it once to convert formats 2 to 5, or give an empty directory';
+    throw new DirectoryError('older-format', `${what}: ${remedy}`);
+  }
+  if (identity.format > FORMAT_VERSION) {
+    const known = `formats ${FORMAT_OF_LEVEL_0} to ${FORMAT_VERSION}`;
+    const message = `${disk.name} has format ${identity.format}, this program knows ${known}`;
+    throw new DirectoryError('newer-format', message);
+  }
+  if (identity.level > LEVEL) {
+    const message = `${disk.name} belongs to a cluster of level ${identity.level}, this program knows level ${LEVEL}`;
+    throw new DirectoryError('newer-format', message);
+  }
+  if (identity.replicaId !== request.replicaId) {
+    const message = `${disk.name} belongs to replica ${identity.replicaId}, this is replica ${request.replicaId}`;
+    throw new DirectoryError('foreign', message);
+  }
+}
+
+/** @throws DirectoryError the given list matches neither the founders nor the known members */
+function checkFounding(
+  { disk, request }: OpenContext,
+  { founding }: DirectoryIdentity,
+  log?: LoadedLog,
+): void {
+  if (!request.founding) return;
+  const members = log?.recovered.configurations.at(-1)?.configuration.members ?? [];
+  const given = foundingMembers(request.founding);
+  if (given === foundingMembers(founding) || namesMembers(given, members)) return;
+  const written =
+    founding === ''
+      ? `${disk.name} joined a cluster that others founded`
+      : `${disk.name} belongs to a cluster founded by '${founding}'`;
+  const now = members.map(({ replicaId }) => replicaId).join(', ');
+  const known = now === '' ? '' : `, and the members that it knows are ${now}`;
+  const message = `${written}, but the founding members given are '${request.founding}'${known}`;
+  throw new DirectoryError('founding-differs', message);
+}
+
+/**
+ * A witness and other replicas cannot take over each other's directory. A witness's log cannot rebuild a
+ * state, and a witness would not keep an existing state up to date.
+ */
+function checkKind(context: OpenContext, identity: DirectoryIdentity): void {
+  const { witness } = identity;
+  if (witness === isWitness(context)) return;
+  checkFounding(context, identity);
+  const { name } = context.disk;
+  const message = witness
+    ? `${name} belongs to a witness, which keeps no state; this replica is not a witness`
+    : `${name} keeps a state, but this replica is a witness`;
+  throw new DirectoryError('foreign', message);
+}
+
+/**
+ * Formats the directory. The `formatting` file exists from before the first part is created until after `identity.json`
+ * is written, so interrupted formatting is detected and starts over.
+ */
+async function format(context: OpenContext): Promise<OpenedDirectory> {
+  const { disk, founding, clusterId } = context;
+  if (founding === null) {
+    throw new DirectoryError('founding-missing', `${disk.name} is new: the founding members must be given`);
+  }
+  const mayFound = context.mayFound && founding !== '' && !disk.exists('set-aside');
+  const { replicaId } = context.request;
+  const incarnation = disk.newIncarnation();
+  const witness = isWitness(context);
+  const format = FORMAT_OF_LEVEL_0;
+  const identity = { format, replicaId, incarnation, clusterId, founding, mayFound, witness, level: 0 };
+  disk.writeText('formatting', '');
+  // Remove these marker files, because they referred to the old log and state.
+  disk.remove(['state-condemned', 'log-condemned']);
+  const logStore = await opening(disk, () => disk.openLog(true));
+  const loaded = freshLog({ replicaId, incarnation });
+  await writeAll(logStore, formatLogOps(loaded.recovered.identity));
+  const state = witness ? null : await createState(disk);
+  disk.createSide(formatSide(loaded.recovered.marker));
+  if (context.request.reserve !== false) disk.setReserve(true);
+  disk.writeText('identity.json', encodeIdentity(identity));
+  disk.remove(['formatting']);
+  return assemble(context, identity, { logStore, loaded, state }, true);
+}
+
+async function quarantineAndFormat(
+  context: OpenContext,
+  label: string,
+  reason: string,
+): Promise<OpenedDirectory> {
+  await quarantine(context, label, reason);
+  return format(context);
+}
+
+/** Opens a directory whose log was verified. */
+async function open(
+  context: OpenContext,
+  identity: DirectoryIdentity,
+  stateDamage: string | null,
+): Promise<OpenedDirectory> {
+  const { disk } = context;
+  const logStore = await opening(disk, () => disk.openLog(false));
+  const loaded = await loadFrom(logStore, loadLog).catch(damageIn);
+  if (typeof loaded === 'string') return quarantineAndFormat(context, 'log-damaged', loaded);
+  try {
+    checkFounding(context, identity, loaded);
+    const { replicaId, incarnation } = loaded.recovered.identity;
+    if (incarnation === identity.incarnation && replicaId === identity.replicaId) {
+      const state = isWitness(context) ? null : await openState(disk, context.setAside, stateDamage, loaded);
+      return assemble(context, identity, { logStore, loaded, state }, false);
+    }
+  } catch (error) {
+    await closed(logStore);
+    throw error;
+  }
+  await closed(logStore);
+  return quarantineAndFormat(context, 'log-foreign', 'log/ and identity.json were not formatted together');
+}
+
+interface OpenedStores {
+  readonly logStore: CompactableStore;
+  readonly loaded: LoadedLog;
+  /** Null for a witness. */
+  readonly state: OpenedState | null;
+}
+
+function assemble(
+  context: OpenContext,
+  identity: DirectoryIdentity,
+  parts: OpenedStores,
+  isNew: boolean,
+): OpenedDirectory {
+  const { disk, request, setAside } = context;
+  const verify = (done: Done<void>): void => {
+    disk.verify(['log']).then(
+      ({ logDamage }) => done(logDamage === null ? null : damaged(logDamage), undefined),
+      (error: unknown) => done(error instanceof Error ? error : damaged(String(error)), undefined),
+    );
+  };
+  let written = identity;
+  const updateIdentity = (changes: Partial<DirectoryIdentity>): void => {
+    const next = { ...written, ...changes };
+    disk.writeText('identity.json', encodeIdentity(next));
+    written = next;
+  };
+  /** Synced before the log holds anything that a release with a lower maximum cluster version cannot read. */
+  const noteLevel = (level: number): number => {
+    if (level > written.level) updateIdentity({ format: FORMAT_VERSION, level });
+    return written.level;
+  };
+  const logParts = {
+    store: parts.logStore,
+    side: disk.openSide(),
+    ahead: disk.aheadFile(),
+    verify,
+    noteLevel,
+  };
+  const log = new OrderedLogStore(logParts, parts.loaded);
+  const state =
+    parts.state === null
+      ? new WitnessState(log)
+      : new KvState(parts.state.store, parts.state.loaded, request.state ?? DEFAULT_STATE_OPTIONS);
+  return {
+    log,
+    state,
+    identity: parts.loaded.recovered.identity,
+    clusterId: identity.clusterId,
+    foundingList: identity.founding,
+    mayFound: identity.mayFound && !disk.exists('set-aside'),
+    isNew,
+    setAside,
+    repairs: repairsIn(disk),
+    noteRebuilt: (reason) => recordRepair(disk, 'state', reason),
+    setClusterId(clusterId) {
+      if (written.clusterId === clusterId) return;
+      if (written.clusterId !== NO_CLUSTER) {
+        const message = `${disk.name} belongs to cluster ${written.clusterId}, not ${clusterId}`;
+        throw new DirectoryError('foreign', message);
+      }
+      updateIdentity({ clusterId });
+    },
+    condemnState: (reason) => disk.writeText('state-condemned', reason),
+    condemnLog: (reason) => disk.writeText('log-condemned', reason),
+    leaveCluster(reason) {
+      // Clear the cluster id first, because a quarantined directory keeps it.
+      updateIdentity({ clusterId: NO_CLUSTER });
+      disk.writeText('log-condemned', reason);
+    },
+    noteRemoved: (message) => disk.writeText('removed', message),
+    setReserve: (held) => disk.setReserve(held && context.request.reserve !== false),
+    hasReserve: () => context.request.reserve === false || disk.hasReserve(),
+    async close() {
+      await closed(log);
+      await closed(state);
+    },
+  };
+}

@@ -1,0 +1,356 @@
+/** A data directory in the file system. All files and directories are synced before anything relies on them. */
+import type { ReplicaId } from '@kvd/paxos';
+import { randomBytes } from 'node:crypto';
+import {
+  chmodSync,
+  closeSync,
+  existsSync,
+  linkSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeSync,
+} from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
+import {
+  asStoreError,
+  damaged,
+  DirectoryError,
+  DiskSideFile,
+  DiskWalFile,
+  LevelStore,
+  type LevelStoreOptions,
+  type OrderedStore,
+  readText,
+  type SideFile,
+  StoreError,
+  syncDirectory,
+  type WalFile,
+  writeSynced,
+} from '@kvd/storage';
+import { StateStore } from '@kvd/state';
+import type { DiskWaitOptions } from './verify/reader-process.js';
+import { assertDiskResponds, waitUntilDiskResponds, verifyInChild } from './verify/verify-child.js';
+import type { DirectoryDisk, DataDirectoryPart, StorePart, VerificationResult } from './directory-disk.js';
+import { type DirectoryRequest, type OpenedDirectory, openOnDisk } from './directory.js';
+
+const MIB = 1024 * 1024;
+/** Permissions of a directory that holds data, and of its parents. */
+const PRIVATE_MODE = 0o700;
+const DEFAULT_MODE = 0o777;
+/** Space for LevelDB to open on a full disk: it first writes its WAL files out as tables. */
+const RESERVE_BYTES = 80 * MIB;
+const RESERVE = 'reserve';
+/** Files of a LevelDB that hold data. */
+const LEVEL_DATA = /\.(ldb|sst|log)$|^MANIFEST-/;
+
+/**
+ * Maximum number of obsolete values in a state. Their keys are kept on disk and in memory. They are deleted in bulk,
+ * because each deletion creates a table that overlaps others.
+ */
+const OUTDATED_MAX = 4096;
+const DEAD_BYTES_MAX = 64 * MIB;
+
+/** Subdirectories that a replica or a file system creates. */
+const KNOWN_DIRECTORIES = new Set(['kept-log', 'set-aside', 'state-dropped', 'lost+found']);
+const STORES = new Set(['log', 'state', 'values']);
+
+const STORE_OPTIONS: Record<StorePart | 'values', Omit<LevelStoreOptions, 'createIfMissing'>> = {
+  // Entries are written once and read only by replicas that are catching up, so compression would not pay off. The
+  // write buffer absorbs the writes that arrive while the state is being compacted, because all databases of a process
+  // share one LevelDB background thread. Tables are only moved down the levels, with a sync for each move, so a few
+  // large ones are best.
+  log: { writeBufferBytes: 32 * MIB, cacheBytes: 4 * MIB, compression: false, tableBytes: 8 * MIB },
+  // A larger write buffer means fewer compactions. At 100,000 keys of 100 B it saves a sixth of the cost of a
+  // put.
+  state: { writeBufferBytes: 32 * MIB, cacheBytes: 16 * MIB, compression: true },
+  // Nothing is overwritten here, so a larger write buffer would save nothing.
+  values: { writeBufferBytes: 8 * MIB, cacheBytes: 8 * MIB, compression: true, tableBytes: 8 * MIB },
+};
+
+/**
+ * Write buffer sizes of the state, staggered by replica. All replicas write the same data, so with equal buffers they
+ * would all compact at the same time, and no majority would be fast.
+ */
+const STATE_WRITE_BUFFER_BYTES = [32 * MIB, 26 * MIB, 39 * MIB, 29 * MIB, 35 * MIB] as const;
+
+/** Retry interval for an unreachable disk. */
+const UNREACHABLE_RETRY_MS = 5_000;
+
+/**
+ * Opens the data directory of a replica, or formats a new one. Waits for an unresponsive disk. Only one process may
+ * have it open. `close` closes it; so does closing both its log and its state.
+ * @throws DirectoryError it cannot be used by this replica; nothing in it was changed
+ * @throws StoreError the disk failed
+ */
+export async function openDirectory(path: string, request: DirectoryRequest): Promise<OpenedDirectory> {
+  const disk = new FileDisk(resolve(path), request.replicaId, request.patience);
+  for (;;) {
+    try {
+      await waitUntilDiskResponds(disk.name, disk.patience);
+      const isUnused = isEmptyAndOurs(disk.name);
+      makeDirectory(disk.name);
+      const opened = await openOnDisk(disk, request);
+      if (isUnused) restrictToOwner(disk.name);
+      disk.patience.onWait?.(null);
+      return opened;
+    } catch (error) {
+      const { kind, message } = asStoreError(error);
+      if (kind !== 'away') {
+        if (isFileError(error)) throw new DirectoryError('io', `${disk.name}: ${error.message}`);
+        throw error;
+      }
+      disk.patience.onWait?.(message);
+      await setTimeout(UNREACHABLE_RETRY_MS, undefined, { signal: disk.patience.signal });
+    }
+  }
+}
+
+export class FileDisk implements DirectoryDisk {
+  /** `replicaId` only decides the size of a write buffer. */
+  constructor(
+    readonly name: string,
+    private readonly replicaId: ReplicaId = 0,
+    readonly patience: DiskWaitOptions = {},
+  ) {}
+
+  /** A part for which stat fails also counts as existing. */
+  exists(part: DataDirectoryPart): boolean {
+    try {
+      return statSync(this.path(part), { throwIfNoEntry: false }) !== undefined;
+    } catch {
+      return true;
+    }
+  }
+
+  /** Includes a log or state directory that holds no LevelDB. Ignores files, because operators may keep notes there. */
+  strangers(): readonly string[] {
+    return readdirSync(this.name, { withFileTypes: true })
+      .filter(
+        (entry) => entry.isDirectory() && !entry.name.startsWith('.') && !KNOWN_DIRECTORIES.has(entry.name),
+      )
+      .map(({ name }) => name)
+      .filter((name) => !STORES.has(name) || !this.isLevelDb(name));
+  }
+
+  private isLevelDb(folder: string): boolean {
+    const names = readdirSync(join(this.name, folder));
+    return names.length === 0 || names.some((name) => name === 'CURRENT' || name.startsWith('MANIFEST-'));
+  }
+
+  readText(part: DataDirectoryPart): string | null {
+    return this.exists(part) ? readText(part, this.path(part)) : null;
+  }
+
+  writeText(part: DataDirectoryPart, text: string): void {
+    const temporary = `${this.path(part)}.new`;
+    writeSynced(temporary, Buffer.from(text));
+    renameSync(temporary, this.path(part));
+    this.sync();
+  }
+
+  remove(parts: readonly DataDirectoryPart[]): void {
+    for (const part of parts) rmSync(this.path(part), { recursive: true, force: true });
+    this.sync();
+  }
+
+  dropState(): void {
+    const state = this.path('state');
+    const dropped = this.path('state-dropped');
+    // An attempt to open a missing state leaves behind a directory without data.
+    const isThere = existsSync(state) && readdirSync(state).some((name) => LEVEL_DATA.test(name));
+    if (isThere) {
+      rmSync(dropped, { recursive: true, force: true });
+      renameSync(state, dropped);
+    }
+    // A crash between the two moves may have left values/ behind, so it is moved in either case.
+    const values = join(dropped, 'values');
+    if (existsSync(dropped) && this.exists('values') && !existsSync(values)) {
+      renameSync(this.path('values'), values);
+      syncDirectory(dropped);
+    }
+    this.remove(['state', 'values']);
+  }
+
+  setAside(parts: readonly DataDirectoryPart[], label: string, reason: string): string {
+    const aside = this.path('set-aside');
+    mkdirSync(aside, { recursive: true });
+    const numbers = readdirSync(aside).map((name) => Number.parseInt(name, 10) || 0);
+    const quarantinePath = join(aside, `${Math.max(0, ...numbers) + 1}-${label}`);
+    mkdirSync(quarantinePath);
+    writeSynced(join(quarantinePath, 'REASON'), Buffer.from(`${reason}\n`));
+    syncDirectory(aside);
+    this.copyIdentity(join(quarantinePath, 'identity.json'));
+    for (const part of parts) if (this.exists(part)) renameSync(this.path(part), join(quarantinePath, part));
+    syncDirectory(quarantinePath);
+    this.sync();
+    return quarantinePath;
+  }
+
+  async openLog(createIfMissing: boolean): Promise<LevelStore> {
+    const store = await LevelStore.open(this.path('log'), { ...levelOptions('log'), createIfMissing });
+    if (createIfMissing) syncDirectory(this.path('log'));
+    return store;
+  }
+
+  openState(createIfMissing: boolean): Promise<OrderedStore> {
+    return openStateStore(this.name, { createIfMissing, mayCreate: true }, this.replicaId);
+  }
+
+  createSide(bytes: Buffer): void {
+    writeSynced(this.path('acknowledged'), bytes);
+    this.sync();
+  }
+
+  openSide(): SideFile {
+    if (!this.exists('acknowledged')) throw damaged('the side file is missing');
+    return new DiskSideFile(this.path('acknowledged'));
+  }
+
+  aheadFile(): WalFile {
+    return new DiskWalFile(this.path('log'));
+  }
+
+  private sync(): void {
+    syncDirectory(this.name);
+  }
+
+  verify(parts: readonly StorePart[]): Promise<VerificationResult> {
+    return verifyInChild(this.name, parts, this.patience);
+  }
+
+  mustAnswer(): Promise<void> {
+    return assertDiskResponds(this.name, this.patience);
+  }
+
+  newIncarnation(): string {
+    return randomBytes(16).toString('hex');
+  }
+
+  nowMs(): number {
+    return Date.now();
+  }
+
+  setReserve(held: boolean): void {
+    const path = join(this.name, RESERVE);
+    if (!held) return rmSync(path, { force: true });
+    // A shorter file was created by an earlier version, or its creation was interrupted.
+    const { size } = statSync(path, { throwIfNoEntry: false }) ?? { size: 0 };
+    if (size < RESERVE_BYTES) fillFile(path, RESERVE_BYTES);
+  }
+
+  hasReserve(): boolean {
+    return existsSync(join(this.name, RESERVE));
+  }
+
+  /** Copies the identity file. An unreadable one is hard-linked instead, if the file system supports links. */
+  private copyIdentity(target: string): void {
+    try {
+      const identity = this.readText('identity.json');
+      if (identity !== null) writeSynced(target, Buffer.from(identity));
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error;
+      try {
+        linkSync(this.path('identity.json'), target);
+      } catch {
+        // Without hard links, an unreadable identity file is not kept.
+      }
+    }
+  }
+
+  private path(part: DataDirectoryPart): string {
+    return join(this.name, part);
+  }
+}
+
+/**
+ * Opens both databases of a state, state/ and values/. `mayCreate`: creates values/ if it is missing, as in
+ * older directories (identity-file.ts). The verification must not create it. @throws StoreError
+ */
+export function openStateStore(
+  directory: string,
+  { createIfMissing, mayCreate }: { readonly createIfMissing: boolean; readonly mayCreate: boolean },
+  replicaId: ReplicaId = 0,
+): Promise<StateStore> {
+  const open = async (part: 'state' | 'values', create: boolean): Promise<LevelStore> => {
+    const options = { ...levelOptions(part, replicaId), createIfMissing: create };
+    const store = await LevelStore.open(join(directory, part), options);
+    if (create) for (const path of [join(directory, part), directory]) syncDirectory(path);
+    return store;
+  };
+  return StateStore.open({
+    mayCreate,
+    paced: true,
+    outdatedMax: OUTDATED_MAX,
+    deadBytesMax: DEAD_BYTES_MAX,
+    hasValues: () => existsSync(join(directory, 'values', 'CURRENT')),
+    openRecords: () => open('state', createIfMissing),
+    openValues: (create) => open('values', create),
+  });
+}
+
+/** The options of a LevelDB. The verification uses the same ones as the replica. */
+export function levelOptions(part: StorePart | 'values', replicaId: ReplicaId = 0): LevelStoreOptions {
+  const options = { ...STORE_OPTIONS[part], createIfMissing: false };
+  if (part !== 'state') return options;
+  const sizes = STATE_WRITE_BUFFER_BYTES;
+  return { ...options, writeBufferBytes: sizes[replicaId % sizes.length] ?? options.writeBufferBytes };
+}
+
+/**
+ * True for an empty directory that was created for this replica and left accessible to all users. A world-writable
+ * directory, such as /tmp, is shared with others and does not count.
+ */
+function isEmptyAndOurs(path: string): boolean {
+  const found = statSync(path, { throwIfNoEntry: false });
+  if (found === undefined || !found.isDirectory() || found.uid !== process.getuid?.()) return false;
+  const isForAll = (found.mode & 0o005) !== 0 && (found.mode & 0o002) === 0;
+  return isForAll && readdirSync(path).every((name) => name === 'lost+found');
+}
+
+function restrictToOwner(path: string): void {
+  try {
+    chmodSync(path, PRIVATE_MODE);
+  } catch {
+    // Some file systems have the same permissions for all directories.
+  }
+}
+
+/**
+ * Creates a directory that only its owner can read, and its parents with default permissions. Syncs the parent of each.
+ */
+export function makeDirectory(path: string, mode = PRIVATE_MODE): void {
+  if (existsSync(path)) return;
+  makeDirectory(dirname(path), DEFAULT_MODE);
+  try {
+    // Not recursive: Node.js 20 would retry forever if a parent allows no subdirectories (procfs).
+    mkdirSync(path, { mode });
+  } catch (error) {
+    if (!isFileError(error) || !('code' in error) || error.code !== 'EEXIST') throw error;
+  }
+  syncDirectory(dirname(path));
+}
+
+/** Fills a file to the given size, or removes it on failure. */
+function fillFile(path: string, bytes: number): void {
+  const fd = openSync(path, 'w');
+  // Random bytes, because zeros would take no space on a compressing file system.
+  const noise = randomBytes(MIB);
+  try {
+    for (let written = 0; written < bytes; written += noise.length) writeSync(fd, noise);
+  } catch (error) {
+    rmSync(path, { force: true });
+    throw error;
+  } finally {
+    closeSync(fd);
+  }
+}
+
+/** True for an error of the file system, false for one of kvd. */
+function isFileError(error: unknown): error is Error {
+  return error instanceof Error && 'syscall' in error;
+}

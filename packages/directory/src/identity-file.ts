@@ -1,0 +1,90 @@
+/**
+ * The identity of a data directory: a small JSON file, written last when the directory is formatted. It has a checksum,
+ * so that a flipped bit is not mistaken for another replica's identity.
+ *
+ * Formats before 6 were never released, and are rejected. But release 0.1.0 relabeled such directories as format 6
+ * without rewriting their content. So a directory of format 6 may be an **older directory**, with
+ *
+ * - historical versions that are not in spans (version-spans.ts)
+ * - values among the records of the state (state-store.ts), or no values database (file-disk.ts)
+ * - batches, a state head and a log head that lack their last fields (wire/batch.ts in replica, state-records.ts,
+ *   log-records.ts). New directories also start with a state head that has no leader.
+ *
+ * The code that reads these must stay.
+ */
+import type { ClusterId, Identity } from '@kvd/paxos';
+import { crc32 } from 'node:zlib';
+import { damaged } from '@kvd/storage';
+
+export const FORMAT_VERSION = 7;
+/**
+ * The format while the cluster version is 0, which release 0.1.0 can open. A higher cluster version changes it to
+ * FORMAT_VERSION.
+ */
+export const FORMAT_OF_LEVEL_0 = 6;
+
+export interface DirectoryIdentity extends Identity {
+  readonly format: number;
+  /** Empty until it is known. */
+  readonly clusterId: ClusterId;
+  /**
+   * `ID=HOST:PORT,…` sorted by id, as given when the directory was formatted. Empty if the replica joined an
+   * existing cluster.
+   */
+  readonly founding: string;
+  /** False once the directory has been quarantined, and for a replica that joined an existing cluster. */
+  readonly mayFound: boolean;
+  /** True if the replica keeps no state. Only written if it is true. */
+  readonly witness: boolean;
+  /** The cluster version that a release must support to open the log (PROTOCOL, "Levels"). Only written if above 0. */
+  readonly level: number;
+}
+
+type Field = keyof DirectoryIdentity;
+
+/** The fields, in the order in which they are written, with their types. */
+const FIELDS: Readonly<Record<Field, string>> = {
+  format: 'number',
+  replicaId: 'number',
+  incarnation: 'string',
+  clusterId: 'string',
+  founding: 'string',
+  mayFound: 'boolean',
+  witness: 'boolean',
+  level: 'number',
+};
+/** Default values, which are omitted so that older releases find the file in the form that they expect. */
+const DEFAULTS: Readonly<Record<string, unknown>> = { witness: false, level: 0 };
+
+export function encodeIdentity(identity: DirectoryIdentity): string {
+  const storedFields = Object.fromEntries(
+    fieldsOf(identity).filter(([name, value]) => value !== DEFAULTS[name]),
+  );
+  return `${JSON.stringify({ ...storedFields, check: checkOf(storedFields) })}\n`;
+}
+
+/** @throws StoreError damaged. A newer format is returned as far as it can be read. */
+export function decodeIdentity(text: string): DirectoryIdentity {
+  let parsed: unknown;
+  try {
+    parsed = JSON.parse(text);
+  } catch {
+    throw damaged('the identity file is not JSON');
+  }
+  if (typeof parsed !== 'object' || parsed === null) throw damaged('the identity file is not a JSON object');
+  const { check, ...storedFields }: { check?: unknown } = parsed;
+  const fields = fieldsOf({ ...DEFAULTS, ...storedFields });
+  if (fields.some(([name, value]) => typeof value !== FIELDS[name]))
+    throw damaged('the identity file lacks a field');
+  if (check !== checkOf(storedFields)) throw damaged('the identity file fails its checksum');
+  return Object.fromEntries(fields) as unknown as DirectoryIdentity;
+}
+
+function fieldsOf(identity: Partial<Record<Field, unknown>>): (readonly [Field, unknown])[] {
+  return (Object.keys(FIELDS) as Field[]).map((name) => [name, identity[name]]);
+}
+
+/** The checksum of all fields in order. Later formats must keep this rule, so that corruption can be detected. */
+function checkOf(storedFields: object): string {
+  return crc32(JSON.stringify(storedFields)).toString(16).padStart(8, '0');
+}

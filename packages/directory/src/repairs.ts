@@ -1,0 +1,45 @@
+/**
+ * The repair history: what was quarantined or rebuilt, and when. It is kept in the data directory's `repairs` file,
+ * because a disk that has corrupted data may do so again.
+ */
+import { StoreError } from '@kvd/storage';
+import type { DirectoryDisk } from './directory-disk.js';
+
+export interface Repair {
+  /** By the clock of the machine. */
+  readonly atMs: number;
+  /**
+   * `log`: everything was quarantined, and the replica continued as if it had lost its disk. `state`: the state was
+   * rebuilt.
+   */
+  readonly part: 'log' | 'state';
+  readonly reason: string;
+}
+
+/** Only the most recent repairs are kept. */
+const REPAIRS_MAX = 20;
+
+/** Oldest first. Unreadable entries are left out. */
+export function repairsIn(disk: DirectoryDisk): readonly Repair[] {
+  try {
+    const text = disk.readText('repairs') ?? '[]';
+    const parsed: unknown = JSON.parse(text);
+    return Array.isArray(parsed) ? (parsed as Repair[]) : [];
+  } catch (error) {
+    if (error instanceof StoreError || error instanceof SyntaxError) return [];
+    throw error;
+  }
+}
+
+/**
+ * Records a repair and returns all of them. Startup calls this before the repair; if it is interrupted and repeats the
+ * repair, that is recorded only once.
+ */
+export function recordRepair(disk: DirectoryDisk, part: Repair['part'], reason: string): readonly Repair[] {
+  const before = repairsIn(disk);
+  const last = before.at(-1);
+  const others = last?.part === part && last.reason === reason ? before.slice(0, -1) : before;
+  const repairs = [...others, { atMs: disk.nowMs(), part, reason }].slice(-REPAIRS_MAX);
+  disk.writeText('repairs', `${JSON.stringify(repairs)}\n`);
+  return repairs;
+}

@@ -1,0 +1,47 @@
+/** Opens the databases of a data directory, and distinguishes corruption from other failures. */
+import { DirectoryError, StoreError } from '@kvd/storage';
+import type { DirectoryDisk } from './directory-disk.js';
+
+/** Runs `open`, which opens a database. @throws DirectoryError locked; StoreError */
+export async function opening<T>(disk: DirectoryDisk, open: () => Promise<T>): Promise<T> {
+  try {
+    return await withReserveFallback(disk, open);
+  } catch (error) {
+    if (error instanceof StoreError && error.kind === 'locked') {
+      throw new DirectoryError('locked', `${disk.name} is in use by another process`);
+    }
+    throw error;
+  }
+}
+
+/**
+ * Returns the message of a `damaged` error.
+ * @throws any other error
+ */
+export function damageIn(error: unknown): string {
+  if (error instanceof StoreError && error.kind === 'damaged') return error.message;
+  throw error;
+}
+
+/** Runs `task`. If the disk is full, releases the reserve file and retries. */
+export async function withReserveFallback<T>(disk: DirectoryDisk, task: () => Promise<T>): Promise<T> {
+  try {
+    return await task();
+  } catch (error) {
+    if (!(error instanceof StoreError) || error.kind !== 'no-space') throw error;
+    disk.setReserve(false);
+    return task();
+  }
+}
+
+/** The text of a marker file left for this startup. An unreadable file still counts as present. */
+export function readMarkerFile(
+  disk: DirectoryDisk,
+  part: 'removed' | 'log-condemned' | 'state-condemned',
+): string | null {
+  try {
+    return disk.readText(part);
+  } catch (error) {
+    return damageIn(error);
+  }
+}

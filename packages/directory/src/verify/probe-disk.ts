@@ -1,0 +1,48 @@
+/**
+ * A disk health check, which distinguishes corruption from an unreachable disk. A read error in one place is
+ * corruption. If there are errors everywhere, the disk is unreachable (`away`), and nothing is known about the data.
+ */
+import { readdirSync, readSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { asStoreError, isUnreadable, StoreError, withFile, writeSynced } from '@kvd/storage';
+
+const BYTE = Buffer.alloc(1);
+
+/**
+ * Reads from the files of a directory until one read succeeds. With `writes`, it then creates and syncs a small file,
+ * because the read may have been served from the page cache.
+ * @throws StoreError away
+ */
+export function probeDisk(directory: string, writes: boolean): void {
+  let failure = '';
+  for (const entry of readdirSync(directory, { recursive: true, withFileTypes: true })) {
+    // Closing any descriptor of a LOCK file releases this process's lock on it (POSIX).
+    if (!entry.isFile() || entry.name === 'LOCK') continue;
+    const path = join(entry.parentPath, entry.name);
+    const problem = problemOf(() => withFile(path, 'r', (file) => readSync(file, BYTE, 0, 1, 0) === 1));
+    if (problem === null) continue;
+    failure = problem;
+    if (problem === '') break;
+  }
+  if (failure === '' && writes) failure = problemOf(() => syncFile(join(directory, '.tried'))) ?? '';
+  if (failure !== '') throw new StoreError('away', `the disk answers nothing (${failure})`);
+}
+
+/**
+ * The disk's error message, or empty on success. Null if the result is inconclusive, as with an empty file or missing
+ * permissions.
+ */
+function problemOf(task: () => boolean): string | null {
+  try {
+    return task() ? '' : null;
+  } catch (error) {
+    const { kind, message } = asStoreError(error);
+    return isUnreadable(error) || kind === 'away' ? message : null;
+  }
+}
+
+function syncFile(path: string): boolean {
+  writeSynced(path, BYTE);
+  rmSync(path);
+  return true;
+}

@@ -1,0 +1,142 @@
+/**
+ * Runs a program that reads a disk in a child process, with a watchdog. LevelDB may crash its process on a corrupt
+ * table, and a system call to an unresponsive disk can be canceled only by killing the process.
+ *
+ * Rule: neither how the process exited nor its silence proves anything about the data. Only what it printed counts. It
+ *   prints one JSON object per line: `{"at":"log/000005.log"}` before it reads something, and an empty one as a
+ *   heartbeat while it works.
+ */
+import { type ChildProcess, type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
+import { createInterface } from 'node:readline';
+import { StoreError } from '@kvd/storage';
+
+/** Called with what is being waited for and the time waited so far, and with null once the disk has responded. */
+export type DiskWaitListener = (reason: string | null, waitedMs?: number) => void;
+
+export interface DiskWaitOptions {
+  readonly onWait?: DiskWaitListener | undefined;
+  /** Aborts the wait: the waiting operation throws the signal's reason. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/**
+ * `done`: the process ran to completion. `crashed`: it died of an internal fault. `stopped`: something else terminated
+ * it, or it timed out without output.
+ */
+export interface ReaderProcessExit {
+  readonly type: 'done' | 'crashed' | 'stopped';
+  readonly wasSilent: boolean;
+  /** Human-readable reason; empty for `done`. */
+  readonly how: string;
+}
+
+export interface ReaderProcessOptions extends DiskWaitOptions {
+  readonly program?: string;
+  readonly args: readonly string[];
+  /** The process is killed when it has printed nothing for this long. */
+  readonly silentMsMax: number;
+  readonly onLine: (line: Readonly<Record<string, unknown>>) => void;
+}
+
+/** A step that takes longer than this is reported to `onWait`. */
+const SLOW_STEP_MS = 10_000;
+const STDERR_CHARS_MAX = 64 * 1024;
+const REASON_CHARS_MAX = 200;
+/** Signals that indicate a crash. Other signals come from an operator, or from a system that is out of memory. */
+const CRASH_SIGNALS: readonly (NodeJS.Signals | null)[] = [
+  'SIGABRT',
+  'SIGSEGV',
+  'SIGBUS',
+  'SIGILL',
+  'SIGFPE',
+  'SIGTRAP',
+];
+/**
+ * Messages of a process that ran out of memory, threads or file descriptors. LevelDB and Node.js abort in that case.
+ */
+export const RESOURCE_EXHAUSTION =
+  /out of memory|heap limit|allocation failed|bad_alloc|cannot allocate|temporarily unavailable|too many open files|EAGAIN|EMFILE|ENFILE|ENOMEM/i;
+
+/** Children to kill on exit: they may be blocked in a system call that closing stdin does not interrupt. */
+const running = new Set<ChildProcess>();
+process.on('exit', () => {
+  for (const child of running) child.kill('SIGKILL');
+});
+
+/** @throws StoreError io: the program cannot be started at all; or the signal's reason, on abort */
+export async function runReaderProcess(options: ReaderProcessOptions): Promise<ReaderProcessExit> {
+  const { program = process.execPath, args, silentMsMax, onLine, onWait, signal } = options;
+  signal?.throwIfAborted();
+  const { NODE_OPTIONS: _, ...env } = process.env;
+  let child: ChildProcessWithoutNullStreams;
+  try {
+    // The child exits when its stdin closes, that is, when this process exits. Otherwise it would keep the directory
+    // locked.
+    child = spawn(program, args, { env, stdio: 'pipe' });
+    const failed = new Promise((_resolve, reject) => child.once('error', reject));
+    if (child.pid === undefined) await failed;
+    failed.catch(() => undefined);
+  } catch (error) {
+    const how = error instanceof Error ? error.message : String(error);
+    if (RESOURCE_EXHAUSTION.test(how)) return { type: 'stopped', wasSilent: false, how };
+    throw new StoreError('io', `the disk cannot be read in a process of its own: ${how}`);
+  }
+  const end = (): boolean => child.kill('SIGKILL');
+  running.add(child);
+  signal?.addEventListener('abort', end);
+  let at = 'the data directory';
+  let isWaitReported = false;
+  const slow = setTimeout(() => {
+    isWaitReported = true;
+    onWait?.(`${at} is not read yet`, SLOW_STEP_MS);
+  }, SLOW_STEP_MS);
+  let wasSilent = false;
+  const watchdog = setTimeout(() => {
+    wasSilent = true;
+    end();
+  }, silentMsMax);
+  let stderr = '';
+  child.stderr.setEncoding('utf8').on('data', (text: string) => {
+    if (stderr.length < STDERR_CHARS_MAX) stderr += text;
+  });
+  child.stdin.on('error', () => undefined);
+  createInterface({ input: child.stdout }).on('line', (text) => {
+    const line = parse(text);
+    watchdog.refresh();
+    if (typeof line['at'] === 'string') {
+      ({ at } = line);
+      slow.refresh();
+      if (isWaitReported) onWait?.(null);
+      isWaitReported = false;
+    }
+    onLine(line);
+  });
+  const [code, killedBy] = await new Promise<[number | null, NodeJS.Signals | null]>((resolve) =>
+    child.once('close', (...how) => resolve(how)),
+  );
+  clearTimeout(slow);
+  clearTimeout(watchdog);
+  running.delete(child);
+  signal?.removeEventListener('abort', end);
+  signal?.throwIfAborted();
+  if (code === 0) return { type: 'done', wasSilent, how: '' };
+  const errorLine =
+    stderr.split('\n').find((line) => /error|assert/i.test(line) || RESOURCE_EXHAUSTION.test(line)) ?? '';
+  const isCrash =
+    (killedBy === null || CRASH_SIGNALS.includes(killedBy)) && !RESOURCE_EXHAUSTION.test(stderr);
+  const how = wasSilent ? `${at} was not read` : `${killedBy ?? `exit code ${code}`}`;
+  return {
+    type: isCrash ? 'crashed' : 'stopped',
+    wasSilent,
+    how: errorLine === '' ? how : `${how}: ${errorLine.slice(0, REASON_CHARS_MAX)}`,
+  };
+}
+
+/** The last line of a process that ended early may be incomplete. */
+function parse(text: string): Readonly<Record<string, unknown>> {
+  try {
+    return Object(JSON.parse(text)) as Record<string, unknown>;
+  } catch {
+    return {};
+  }
+}

@@ -1,0 +1,77 @@
+/**
+ * Verifies the parts of a data directory at startup, retrying until there is a verdict.
+ *
+ * Rule: only data that was read and found wrong counts as damage. A check that timed out or exited early proves
+ *   nothing: the disk may come back later than the machine, and LevelDB also aborts when it cannot create a thread. In
+ *   that case our own code reads the files. If it finds nothing wrong either, the check is retried.
+ * Why it matters: a replica that quarantines its log has lost its vote. The disks of several replicas may be
+ *   unresponsive at the same time.
+ */
+import type { StorePart, VerificationResult } from '../directory-disk.js';
+import type { StoreErrorKind } from '@kvd/storage';
+
+/** A line that a check prints. A line with a `kind` is a verdict. */
+export interface PartCheckReport {
+  readonly part?: StorePart;
+  readonly kind?: 'ok' | StoreErrorKind;
+  readonly reason?: string;
+}
+
+export interface CheckOutcome {
+  readonly reports: readonly PartCheckReport[];
+  readonly wasSilent: boolean;
+  /** Why the check ended early; empty if it ran to completion. */
+  readonly how: string;
+}
+
+export interface CheckRunner {
+  /** Initial inactivity timeout of a check. */
+  readonly silentMsMax: number;
+  /**
+   * Runs a check. In `files` mode it runs without LevelDB, and can then find damage but cannot confirm that the data is
+   * intact.
+   * @throws DirectoryError locked; StoreError: the disk failed for a reason other than damage
+   */
+  run(parts: readonly StorePart[], how: 'whole' | 'files', silentMsMax: number): Promise<CheckOutcome>;
+  pause(ms: number): Promise<void>;
+  onWait(reason: string): void;
+}
+
+const PAUSE_MS = 1_000;
+/** Exponential backoff: the retry delay and the inactivity timeout double, up to this factor. */
+const BACKOFF_FACTOR_MAX = 4;
+
+export class Verification {
+  constructor(private readonly checks: CheckRunner) {}
+
+  /** @throws the same errors as CheckRunner.run */
+  async verdict(parts: readonly StorePart[]): Promise<VerificationResult> {
+    const { checks } = this;
+    for (let backoffFactor = 1; ; backoffFactor = Math.min(2 * backoffFactor, BACKOFF_FACTOR_MAX)) {
+      const check = await checks.run(parts, 'whole', backoffFactor * checks.silentMsMax);
+      const verdict = this.judge(parts, check);
+      if (verdict !== null) return verdict;
+      if (!check.wasSilent) {
+        const files = await checks.run(parts, 'files', backoffFactor * checks.silentMsMax);
+        const found = files.reports.filter(({ kind }) => kind === 'damaged');
+        const late = this.judge(parts, { ...check, reports: [...check.reports, ...found] });
+        if (late !== null) return late;
+      }
+      checks.onWait(`the check of the data directory ended early (${check.how})`);
+      if (!check.wasSilent) await checks.pause(backoffFactor * PAUSE_MS);
+    }
+  }
+
+  /** Null if the check is inconclusive. */
+  judge(parts: readonly StorePart[], { reports }: CheckOutcome): VerificationResult | null {
+    const damage = { log: null as string | null, state: null as string | null };
+    for (const part of parts) {
+      const verdict = reports.find((report) => report.part === part && report.kind !== undefined);
+      if (verdict === undefined) return null;
+      if (verdict.kind === 'damaged') damage[part] = `${part}/: ${verdict.reason ?? 'damaged'}`;
+      // If the log is damaged, the state is quarantined too, so it need not be checked.
+      if (damage.log !== null) break;
+    }
+    return { logDamage: damage.log, stateDamage: damage.state };
+  }
+}

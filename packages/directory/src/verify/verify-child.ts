@@ -1,0 +1,132 @@
+/**
+ * Verifies a data directory in a child process (verify-main.ts). Distinguishes corruption from other failures: a
+ * directory in use, or a disk that returns errors or is unresponsive.
+ */
+import { join } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+import type { StorePart, VerificationResult } from '../directory-disk.js';
+import { DirectoryError, damaged, StoreError } from '@kvd/storage';
+import { type DiskWaitOptions, runReaderProcess } from './reader-process.js';
+import { type CheckOutcome, type PartCheckReport, Verification } from './verification.js';
+
+/** The compiled file, even when this module runs from source. */
+const MAIN = fileURLToPath(new URL('../../dist/verify/verify-main.js', import.meta.url));
+/** Heap limit of the child, regardless of the daemon's NODE_OPTIONS. */
+const HEAP_MIB_MAX = 4_096;
+/**
+ * Inactivity timeout. A working child prints a line every 5 s or, while it reads a large file, at the end of that file.
+ */
+const SILENT_MS_MAX = 20_000;
+/** Files that this process reads itself before it starts a child for the rest. */
+const SMALL_FILES = [
+  'identity.json',
+  'acknowledged',
+  'formatting',
+  'removed',
+  'log-condemned',
+  'state-condemned',
+];
+const PAUSE_MS = 1_000;
+
+/** The task that the child runs (verify-main.ts). */
+export type VerifyTask = 'start' | 'records' | 'files' | 'tables' | 'disk';
+
+/**
+ * Verifies parts, retrying until there is a verdict (verification.ts).
+ * @throws DirectoryError locked; StoreError: the disk failed for a reason other than damage
+ */
+export async function verifyInChild(
+  directory: string,
+  parts: readonly StorePart[],
+  waitOptions: DiskWaitOptions = {},
+  {
+    task = 'start',
+    heapMib = HEAP_MIB_MAX,
+  }: { readonly task?: 'start' | 'records'; readonly heapMib?: number } = {},
+): Promise<VerificationResult> {
+  const { onWait, signal } = waitOptions;
+  const verification = new Verification({
+    silentMsMax: SILENT_MS_MAX,
+    run: (some, how, silentMsMax) =>
+      runChild(directory, how === 'files' ? how : task, some, { ...waitOptions, silentMsMax, heapMib }),
+    pause: (ms) => setTimeout(ms, undefined, { signal }),
+    onWait: (reason) => onWait?.(reason),
+  });
+  const verdict = await verification.verdict(parts);
+  onWait?.(null);
+  return verdict;
+}
+
+/**
+ * Verifies the table checksums of a state that is in use, at low priority. `signal` aborts it.
+ * @throws StoreError damaged; any other: the check could not run
+ */
+export async function checkTablesInChild(directory: string, signal: AbortSignal): Promise<void> {
+  const { reports, how } = await runChild(directory, 'tables', ['state'], {
+    signal,
+    silentMsMax: SILENT_MS_MAX,
+  });
+  const verdict = reports.find(({ kind }) => kind !== undefined);
+  if (verdict === undefined) throw new StoreError('io', `the tables were not all read (${how})`);
+  if (verdict.kind !== 'damaged') return;
+  await assertDiskResponds(directory, { signal });
+  throw damaged(`state/: ${verdict.reason}`);
+}
+
+/**
+ * Waits until the disk proves responsive: it accepts a synced write, and some file can be read.
+ * @throws StoreError away: the disk fails this probe
+ */
+export async function assertDiskResponds(directory: string, waitOptions: DiskWaitOptions): Promise<void> {
+  for (;;) {
+    const options = { ...waitOptions, silentMsMax: SILENT_MS_MAX };
+    const { reports, how } = await runChild(directory, 'disk', ['log'], options);
+    if (reports.some(({ kind }) => kind !== undefined)) return;
+    waitOptions.onWait?.(`the disk was not tried (${how})`);
+    await setTimeout(PAUSE_MS, undefined, { signal: waitOptions.signal });
+  }
+}
+
+/**
+ * Waits until the small files can be read. It uses a child process, because a hanging system call would block this one,
+ * including its signal handlers. `cat` starts faster than Node.js. Its errors do not matter, because the same files are
+ * read again.
+ */
+export async function waitUntilDiskResponds(directory: string, waitOptions: DiskWaitOptions): Promise<void> {
+  const args = SMALL_FILES.map((name) => join(directory, name));
+  const reading = {
+    ...waitOptions,
+    program: 'cat',
+    args,
+    silentMsMax: SILENT_MS_MAX,
+    onLine: () => undefined,
+  };
+  try {
+    while ((await runReaderProcess(reading)).wasSilent);
+  } catch (error) {
+    // There is no `cat`.
+    if (!(error instanceof StoreError)) throw error;
+  }
+}
+
+async function runChild(
+  directory: string,
+  task: VerifyTask,
+  parts: readonly StorePart[],
+  options: DiskWaitOptions & { readonly silentMsMax: number; readonly heapMib?: number },
+): Promise<CheckOutcome> {
+  const reports: PartCheckReport[] = [];
+  const { heapMib = HEAP_MIB_MAX } = options;
+  const { wasSilent, how } = await runReaderProcess({
+    ...options,
+    args: [`--max-old-space-size=${heapMib}`, MAIN, directory, task, ...parts],
+    onLine: (line) => reports.push(line as PartCheckReport),
+  });
+  for (const { part, kind, reason = '' } of reports) {
+    if (kind === 'locked') throw new DirectoryError(kind, `${directory} is in use by another process`);
+    if (kind !== undefined && kind !== 'ok' && kind !== 'damaged')
+      throw new StoreError(kind, task === 'disk' ? reason : `${part}/: ${reason}`);
+  }
+  return { reports, wasSilent, how };
+}

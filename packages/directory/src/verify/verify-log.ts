@@ -1,0 +1,77 @@
+/**
+ * Verifies a log at startup (ARCHITECTURE, "The log"): a single pass distinguishes a log that kept everything it
+ * acknowledged from one that may have lost a promise. It never repairs. In kvd it runs in a child process
+ * (verify-main.ts), because LevelDB may crash on a corrupt table.
+ */
+import type { MarkerNumber, RecoveredLog } from '@kvd/paxos';
+import type { Done } from '@kvd/replica';
+import {
+  checkedEntry,
+  damaged,
+  entryKey,
+  forEachPair,
+  loadLog,
+  lostTailError,
+  type Marker,
+  type OrderedStore,
+  sealedCrc,
+} from '@kvd/storage';
+
+/** Count and checksum of the entries of one write: as listed in its marker, and as found. */
+interface Tally {
+  readonly named: number;
+  readonly checksum: number;
+  found: number;
+  sum: number;
+}
+
+/**
+ * Checks that the markers have no gaps and reach `acknowledged`, and that every record that a marker owns is present
+ * and intact. Errors: StoreError damaged, with the reason.
+ */
+export function verifyLog(
+  store: OrderedStore,
+  acknowledged: MarkerNumber,
+  done: Done<RecoveredLog | null>,
+): void {
+  const tallies = new Map<MarkerNumber, Tally>();
+  const onMarker = (number: MarkerNumber, marker: Marker): void => {
+    tallies.set(number, { named: marker.slots.length, checksum: marker.checksum, found: 0, sum: 0 });
+  };
+  loadLog(
+    store,
+    (error, loaded) => {
+      if (error !== null || loaded === null) return done(error, null);
+      const { series, recovered } = loaded;
+      const lost = lostTailError(loaded, acknowledged);
+      if (lost !== null) return done(lost, null);
+      let found = 0;
+      const range = { gte: entryKey(recovered.cutThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };
+      forEachPair(
+        store.range(range),
+        (pair) => {
+          const { slot } = checkedEntry(series, pair);
+          const tally = tallies.get(series.ownerOf(slot) ?? 0);
+          if (tally !== undefined) {
+            tally.found += 1;
+            tally.sum = (tally.sum + sealedCrc(pair[1])) >>> 0;
+          }
+          found += 1;
+        },
+        (failure) => {
+          if (failure !== null) return done(failure, null);
+          if (found !== series.slots) {
+            return done(damaged(`${series.slots} entries are named, ${found} found`), null);
+          }
+          for (const [number, tally] of tallies) {
+            if (tally.found === tally.named && tally.sum !== tally.checksum) {
+              return done(damaged(`the entries of marker ${number} fail their checksum`), null);
+            }
+          }
+          done(null, recovered);
+        },
+      );
+    },
+    onMarker,
+  );
+}

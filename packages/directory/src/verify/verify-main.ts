@@ -1,0 +1,164 @@
+/**
+ * The verification process: `node verify-main.js DIRECTORY TASK [log] [state]`. It prints a verdict on each part
+ * (verification.ts), and must never create or repair anything.
+ *
+ *     start     reads the files, then opens each database and checks it. LevelDB may crash the process
+ *     records   opens each database and checks every record, regardless of the condition of the files
+ *     files     opens no database, and verifies the checksums of all table blocks
+ *     tables    the same for a state that a replica has open, at low priority
+ *     disk      reports whether the disk responds at all
+ */
+import { existsSync, readdirSync, statSync } from 'node:fs';
+import { constants, setPriority } from 'node:os';
+import { join, relative } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
+import type { StorePart } from '../directory-disk.js';
+import { levelOptions, openStateStore } from '../file-disk.js';
+import {
+  asPromise,
+  asStoreError,
+  checkReadable,
+  checkTables,
+  DiskSideFile,
+  DiskWalFile,
+  isUnreadable,
+  LevelStore,
+  liveTables,
+  liveWriteAheadFiles,
+  mustCheckState,
+  stateWasChecked,
+  StoreError,
+} from '@kvd/storage';
+import { RESOURCE_EXHAUSTION } from './reader-process.js';
+import { probeDisk } from './probe-disk.js';
+import type { VerifyTask } from './verify-child.js';
+import type { PartCheckReport } from './verification.js';
+import { verifyLogPart, verifyStatePart } from './verify-parts.js';
+
+/**
+ * A state up to this size is checked record by record at every startup. For a larger one, only the table checksums are
+ * verified, and the scrub checks the records later. A state that an earlier release wrote is checked record by record
+ * once, whatever its size.
+ */
+const WHOLE_STATE_BYTES_MAX = 16 * 1024 * 1024;
+const HEARTBEAT_MS = 5_000;
+/**
+ * The pause after each table, as a multiple of the time that it took to read. This leaves the disk to the running
+ * replica for four fifths of the time.
+ */
+const PAUSE_FACTOR = 4;
+/**
+ * File system errors that indicate damage: a file is missing, is not a regular file, or is shorter than LevelDB expects
+ * (reading a mapped table past its end is an invalid argument). All other errors concern the disk or its limits. An
+ * exhausted quota must not cost a replica its vote.
+ */
+const DAMAGE = /no such file|invalid argument|is a directory|not a directory/i;
+
+const [directory, task, ...parts] = process.argv.slice(2) as [string, VerifyTask, ...StorePart[]];
+
+// The parent has exited, and its successor may be waiting for the directory. Stdin is used for nothing else.
+const onOrphaned = (): void => process.exit(1);
+process.stdin.on('close', onOrphaned).resume();
+// Ctrl-C reaches the whole process group. The parent decides when the child exits.
+process.on('SIGINT', () => {});
+
+function report(line: PartCheckReport | { readonly at?: string }): void {
+  process.stdout.write(`${JSON.stringify(line)}\n`);
+}
+
+/** Reports the path that is read next, in case the read takes long. */
+function reportReading(path: string): void {
+  report({ at: relative(directory, path) });
+}
+
+async function verifyPart(part: StorePart): Promise<void> {
+  const folder = join(directory, part);
+  if (task === 'files' || task === 'tables') return checkFiles(part, task === 'tables' ? PAUSE_FACTOR : 0);
+  const isFullCheck = part === 'state' && (task === 'records' || mustCheckState(folder) || isSmall());
+  if (task === 'start') await checkFiles(part, 0);
+  reportReading(folder);
+  const store = await (part === 'state'
+    ? openStateStore(directory, { createIfMissing: false, mayCreate: false })
+    : LevelStore.open(folder, levelOptions('log')));
+  await asPromise<void>((done) => {
+    if (part === 'state') verifyStatePart(store, isFullCheck, done);
+    else verifyLogPart(store, { read: readSide }, new DiskWalFile(folder), done);
+  });
+  await new Promise<void>((resolve) => store.close(() => resolve()));
+  if (isFullCheck) stateWasChecked(folder);
+}
+
+/**
+ * Reads all files before LevelDB opens the database. On an unreadable page, LevelDB crashes the process or silently
+ * drops the rest of the file.
+ */
+async function checkFiles(part: StorePart, pauseFactor: number): Promise<void> {
+  for (const name of part === 'log' ? [part] : [part, 'values']) {
+    const folder = join(directory, name);
+    if (name === 'values' && !existsSync(join(folder, 'CURRENT'))) continue;
+    reportReading(join(folder, 'CURRENT'));
+    // A flipped bit in a table of the log matters only where a record is. The records have checksums of their own.
+    const isLog = part === 'log' && task === 'start';
+    if (!isLog) await checkTables(folder, pauseFactor, (table) => reportReading(join(folder, table)));
+    // The WAL files of an open database may be created and deleted at any time.
+    const files = task === 'tables' ? [] : liveWriteAheadFiles(folder);
+    for (const file of [...(isLog ? liveTables(folder) : []), ...files]) {
+      reportReading(join(folder, file));
+      checkReadable(`${name}/${file}`, join(folder, file));
+      // Yield, so that the heartbeat timer can fire.
+      await setImmediate();
+    }
+  }
+}
+
+function readSide(): number {
+  reportReading(join(directory, 'acknowledged'));
+  const side = new DiskSideFile(join(directory, 'acknowledged'));
+  try {
+    return side.read();
+  } finally {
+    side.close();
+  }
+}
+
+/** True if the error was thrown by our own code for a malformed record, not by the disk or LevelDB. */
+function isDecodeError(error: unknown): boolean {
+  return !(error instanceof StoreError) && error instanceof Error && !('errno' in error);
+}
+
+function isSmall(): boolean {
+  return sizeOf(join(directory, 'state')) + sizeOf(join(directory, 'values')) <= WHOLE_STATE_BYTES_MAX;
+}
+
+function sizeOf(path: string): number {
+  if (!existsSync(path)) return 0;
+  return readdirSync(path).reduce((sum, name) => sum + statSync(join(path, name)).size, 0);
+}
+
+async function main(): Promise<void> {
+  const heartbeat = setInterval(() => report({}), HEARTBEAT_MS);
+  if (task === 'tables') setPriority(constants.priority.PRIORITY_LOW);
+  for (const part of parts) {
+    reportReading(join(directory, part));
+    try {
+      if (task === 'disk') probeDisk(directory, true);
+      else await verifyPart(part);
+      report({ part, kind: 'ok' });
+    } catch (error) {
+      const failure = asStoreError(error);
+      const { kind, message } = failure;
+      // Exit without a verdict, so that the caller investigates further.
+      if (kind === 'io' && (RESOURCE_EXHAUSTION.test(message) || isUnreadable(failure))) throw error;
+      const isDamage =
+        kind === 'damaged' || (kind === 'io' && (DAMAGE.test(message) || isDecodeError(error)));
+      report({ part, kind: isDamage ? 'damaged' : kind, reason: message });
+      // If the log is damaged, the state is quarantined too, so it need not be checked.
+      if (part === 'log') break;
+    }
+  }
+  clearInterval(heartbeat);
+}
+
+if (parts.length > 0) await main();
+// An explicit exit, once the reports are written: in Deno, a pending read of stdin keeps the process alive.
+process.stdout.write('', () => process.exit(0));

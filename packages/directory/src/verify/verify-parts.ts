@@ -1,0 +1,36 @@
+/**
+ * Verifies the parts of a data directory, given as open databases. kvd runs this on LevelDB in a child process
+ * (verify-main.ts); the simulator runs it in memory.
+ */
+import type { Done } from '@kvd/replica';
+import { asStoreError, type OrderedStore, type SideFile, type WalFile, WriteAheadLog } from '@kvd/storage';
+import { loadState, scrubState } from '@kvd/state';
+import { verifyLog } from './verify-log.js';
+
+/** First replays the WAL into the database, as LevelDB does with its own WAL on open. */
+export function verifyLogPart(
+  store: OrderedStore,
+  side: Pick<SideFile, 'read'>,
+  walFile: WalFile | undefined,
+  done: Done<void>,
+): void {
+  let acknowledged: number;
+  try {
+    acknowledged = side.read();
+  } catch (error) {
+    store.defer(() => done(asStoreError(error), undefined));
+    return;
+  }
+  new WriteAheadLog(store, walFile).replay((failure) => {
+    if (failure !== null) return done(failure, undefined);
+    verifyLog(store, acknowledged, (error) => done(error, undefined));
+  });
+}
+
+/** With `whole`, also reads every record and compares the content hash, which takes longer the larger the state is. */
+export function verifyStatePart(store: OrderedStore, whole: boolean, done: Done<void>): void {
+  loadState(store, (error) => {
+    if (error !== null || !whole) return done(error, undefined);
+    scrubState(store, done);
+  });
+}

@@ -1,0 +1,274 @@
+/**
+ * Manages the kvd processes of a drill in a scratch directory: starts, kills, pauses and stops them, and reads their
+ * status. Detects unexpected exits. The processes are killed when this process exits.
+ */
+import { MEMORY_SETTINGS } from '@kvd/protocol';
+import { type ChildProcess, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { closeSync, cpSync, mkdirSync, openSync, readFileSync } from 'node:fs';
+import { createServer } from 'node:net';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+import { request } from './http.js';
+
+const KVD = fileURLToPath(new URL('../../../../bin/kvd', import.meta.url));
+const HOST = '127.0.0.1';
+const POLL_MS = 25;
+const STATUS_TIMEOUT_MS = 1_000;
+/** kvd exits within 5 s of SIGTERM. This leaves a margin for a busy machine. */
+const STOP_MS = 10_000;
+const LOG_TAIL_LINES = 2;
+
+/** From GET /v1/status. */
+export interface ReplicaState {
+  readonly id: number;
+  readonly role: string;
+  /** Missing before the cluster is founded. */
+  readonly clusterId?: string | null;
+  readonly leader: number | null;
+  /** Its most recently promised ballot, such as `3.1`. */
+  readonly ballot: string;
+  readonly chosenThrough: number;
+  readonly appliedThrough: number;
+  readonly stateHash: string;
+  readonly incarnation: string;
+  readonly ready: boolean;
+  /** The roles that chaos keeps down. */
+  readonly down?: readonly string[];
+}
+
+export type Test = () => boolean | Promise<boolean>;
+
+export class DrillCluster {
+  /** The replicas that are not removed. */
+  ids: readonly number[];
+  /** HOST:PORT of each replica. When a replica is replaced, this array is updated in place. */
+  readonly endpoints: string[];
+  /** Descriptions of the processes that exited unexpectedly. */
+  readonly surprises: string[] = [];
+  /** The data directories that are not in `dir`. Set them before the first start. */
+  readonly homes = new Map<number, string>();
+  /** Additional environment variables for the process of a replica. */
+  environment?: (id: number) => NodeJS.ProcessEnv;
+  /** HOST:PORT of replica N is at index N - 1. */
+  private readonly addresses: string[];
+  private readonly peers: string;
+  private readonly children = new Map<number, ChildProcess>();
+  private readonly asked = new Set<ChildProcess>();
+  private readonly paused = new Set<number>();
+
+  /** `port` is that of replica 1. Those of the other founders follow. */
+  constructor(
+    readonly dir: string,
+    port: number,
+    private readonly founders: number,
+  ) {
+    this.ids = Array.from({ length: founders }, (_, index) => index + 1);
+    this.addresses = this.ids.map((id) => `${HOST}:${port + id - 1}`);
+    this.endpoints = [...this.addresses];
+    this.peers = this.ids.map((id) => `${id}=${this.address(id)}`).join(',');
+    mkdirSync(dir, { recursive: true });
+    process.prependOnceListener('exit', this.killAll);
+  }
+
+  address(id: number): string {
+    const address = this.addresses[id - 1];
+    if (address === undefined) throw new Error(`there never was a replica ${id}`);
+    return address;
+  }
+
+  /** Starts one more replica, which joins the others. Returns its id without waiting for it. */
+  async join(): Promise<number> {
+    const id = this.addresses.push(`${HOST}:${await freePorts(1)}`);
+    this.start(id);
+    this.ids = [...this.ids, id];
+    return id;
+  }
+
+  /** Expects a replica to be removed and to exit. `successor` takes its place in the endpoints. */
+  release(id: number, successor?: number): void {
+    this.asked.add(this.child(id));
+    this.ids = this.ids.filter((other) => other !== id);
+    const at = this.endpoints.indexOf(this.address(id));
+    if (at >= 0 && successor !== undefined) this.endpoints[at] = this.address(successor);
+  }
+
+  dataDir(id: number): string {
+    return this.homes.get(id) ?? path.join(this.dir, `replica-${id}`);
+  }
+
+  /** Copies the data directories of another cluster with the same size and ports. */
+  adopt(templateDir: string): void {
+    // The reserve file only reserves disk space, and the replica recreates it.
+    const filter = (file: string): boolean => path.basename(file) !== 'reserve';
+    for (const id of this.ids)
+      cpSync(path.join(templateDir, `replica-${id}`), this.dataDir(id), { recursive: true, filter });
+  }
+
+  /** Starts a replica without waiting for it. `dial` is the value of --dial, if any. */
+  start(id: number, dial = ''): void {
+    if (this.isRunning(id)) throw new Error(`replica ${id} runs already`);
+    const others = this.ids.filter((other) => other !== id).map((other) => this.address(other));
+    const peerFlags =
+      id <= this.founders
+        ? ['--peers', this.peers]
+        : ['--join', others.join(','), '--listen', this.address(id)];
+    const args = [KVD, '--id', String(id), ...peerFlags, '--data', this.dataDir(id)];
+    if (dial !== '') args.push('--dial', dial);
+    // Inherited KVD_ variables are meant for other replicas. The log level is fixed because drills inspect the log.
+    const inherited = Object.fromEntries(
+      Object.entries(process.env).filter(([name]) => !name.startsWith('KVD_')),
+    );
+    const env = { ...MEMORY_SETTINGS, ...inherited, KVD_LOG_LEVEL: 'info', ...this.environment?.(id) };
+    const log = openSync(this.logFile(id), 'a');
+    const child = spawn(process.execPath, args, { env, stdio: ['ignore', log, log] });
+    closeSync(log);
+    this.children.set(id, child);
+    this.paused.delete(id);
+    child.on('error', (error) => this.surprises.push(`replica ${id} could not be started: ${error.message}`));
+    child.on('exit', () => {
+      if (!this.asked.has(child))
+        this.surprises.push(`replica ${id} ended by itself (${this.ending(id)}): ${this.tail(id)}`);
+    });
+  }
+
+  isRunning(id: number): boolean {
+    const child = this.children.get(id);
+    return child?.pid !== undefined && child.exitCode === null && child.signalCode === null;
+  }
+
+  /** How the process of a replica ended, as in `SIGKILL` or `exit 0`. */
+  ending(id: number): string {
+    const { signalCode, exitCode } = this.child(id);
+    return this.isRunning(id) ? 'still runs' : (signalCode ?? `exit ${exitCode}`);
+  }
+
+  get running(): number[] {
+    return this.ids.filter((id) => this.isRunning(id));
+  }
+
+  /** Kills replicas (kill -9). */
+  async kill(...ids: readonly number[]): Promise<void> {
+    await Promise.all(ids.map((id) => this.end(id, 'SIGKILL')));
+  }
+
+  /** Stops a replica with SIGTERM. Kills it when it has not ended within 10 s. */
+  async stop(id: number): Promise<void> {
+    const deadline = setTimeout(() => this.child(id).kill('SIGKILL'), STOP_MS);
+    await this.end(id, 'SIGTERM');
+    clearTimeout(deadline);
+  }
+
+  /** Freezes a replica (SIGSTOP). */
+  pause(id: number): void {
+    this.paused.add(id);
+    this.child(id).kill('SIGSTOP');
+  }
+
+  resume(id: number): void {
+    if (this.paused.delete(id)) this.child(id).kill('SIGCONT');
+  }
+
+  /** Returns the states of the replicas that answer within a second. */
+  async states(ids: readonly number[] = this.ids): Promise<ReplicaState[]> {
+    const awake = ids.filter((id) => this.isRunning(id) && !this.paused.has(id));
+    const replies = await Promise.all(
+      awake.map((id) => request(this.address(id), { path: '/v1/status' }, STATUS_TIMEOUT_MS)),
+    );
+    return replies.filter(({ status }) => status === 200).map(({ body }) => JSON.parse(body) as ReplicaState);
+  }
+
+  /** Returns true if all these replicas respond and satisfy the predicate. */
+  async areAll(
+    predicate: (state: ReplicaState) => boolean,
+    ids: readonly number[] = this.ids,
+  ): Promise<boolean> {
+    return (await this.states(ids)).filter(predicate).length === ids.length;
+  }
+
+  /** Returns everything that a replica has written to stdout and stderr since its first start. */
+  log(id: number): string {
+    return readFileSync(this.logFile(id), 'utf8');
+  }
+
+  /** The last lines that each replica has written, for a message. */
+  tails(): string {
+    return this.ids.map((id) => `replica ${id}: ${this.tail(id)}`).join('\n');
+  }
+
+  /** Polls the predicate. Returns false on timeout, or if a process exits unexpectedly. */
+  async waitFor(timeoutMs: number, predicate: Test): Promise<boolean> {
+    const deadlineMs = performance.now() + timeoutMs;
+    while (!(await predicate())) {
+      if (performance.now() > deadlineMs || this.surprises.length > 0) return false;
+      await sleep(POLL_MS);
+    }
+    return true;
+  }
+
+  /**
+   * Like waitFor().
+   * @throws Error instead of returning false
+   */
+  async expect(timeoutMs: number, predicate: Test, failureMessage: () => string): Promise<void> {
+    if (!(await this.waitFor(timeoutMs, predicate))) throw new Error(this.surprises[0] ?? failureMessage());
+  }
+
+  async close(): Promise<void> {
+    await this.kill(...this.children.keys());
+    process.removeListener('exit', this.killAll);
+  }
+
+  private child(id: number): ChildProcess {
+    const child = this.children.get(id);
+    if (child === undefined) throw new Error(`replica ${id} was never started`);
+    return child;
+  }
+
+  private async end(id: number, signal: NodeJS.Signals): Promise<void> {
+    const child = this.child(id);
+    this.asked.add(child);
+    if (!this.isRunning(id)) return;
+    child.kill(signal);
+    await once(child, 'exit');
+  }
+
+  private readonly killAll = (): void => {
+    for (const child of this.children.values()) child.kill('SIGKILL');
+  };
+
+  private logFile(id: number): string {
+    return path.join(this.dir, `replica-${id}.log`);
+  }
+
+  private tail(id: number): string {
+    try {
+      return this.log(id).trimEnd().split('\n').slice(-LOG_TAIL_LINES).join('\n');
+    } catch {
+      return '';
+    }
+  }
+}
+
+/** Below the ephemeral port range, so that no other program takes the port of a replica that is down. */
+const PORT_MIN = 20_000;
+const PORT_SPAN = 10_000;
+const ATTEMPTS = 100;
+
+/** Returns the first of `count` consecutive free ports. @throws Error when there are none */
+export async function freePorts(count: number): Promise<number> {
+  for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+    const first = PORT_MIN + Math.floor(Math.random() * (PORT_SPAN - count));
+    const free = await Promise.all(Array.from({ length: count }, (_, index) => isFree(first + index)));
+    if (free.every(Boolean)) return first;
+  }
+  throw new Error(`there are no ${count} consecutive free ports from ${PORT_MIN} to ${PORT_MIN + PORT_SPAN}`);
+}
+
+function isFree(port: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const server = createServer().once('error', () => resolve(false));
+    server.listen(port, HOST, () => server.close(() => resolve(true)));
+  });
+}

@@ -1,0 +1,44 @@
+/**
+ * Founds an empty cluster on disk once, as a template. Every drill starts from a copy, which saves the time of
+ * founding.
+ */
+import path from 'node:path';
+import { messageOf, TrialSetupError } from '@kvd/bench';
+import { DrillCluster, freePorts } from './drill-cluster.js';
+
+const FOUND_MS = 60_000;
+
+/** Makes templates on demand under `dir`, one for each number of replicas. */
+export class Templates {
+  /** The first port of each template. */
+  private readonly ports = new Map<number, number>();
+
+  constructor(private readonly dir: string) {}
+
+  /** @throws `TrialSetupError` if the cluster cannot be founded */
+  async of(replicas: number): Promise<{ readonly dir: string; readonly port: number }> {
+    const dir = path.join(this.dir, `founded-${replicas}`);
+    const port = this.ports.get(replicas) ?? (await freePorts(replicas));
+    if (!this.ports.has(replicas)) await found(new DrillCluster(dir, port, replicas));
+    this.ports.set(replicas, port);
+    return { dir, port };
+  }
+}
+
+/** Founds the cluster under the addresses of its members, and stops them. */
+async function found(cluster: DrillCluster): Promise<void> {
+  const { ids } = cluster;
+  try {
+    for (const id of ids) cluster.start(id);
+    await cluster.expect(
+      FOUND_MS,
+      () => cluster.areAll(({ clusterId, ready }) => Boolean(clusterId) && ready),
+      () => `no cluster was founded within ${FOUND_MS} ms\n${cluster.tails()}`,
+    );
+    await Promise.all(ids.map((id) => cluster.stop(id)));
+  } catch (error) {
+    throw new TrialSetupError(`no cluster of ${ids.length} could be founded: ${messageOf(error)}`);
+  } finally {
+    await cluster.close();
+  }
+}

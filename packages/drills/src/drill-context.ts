@@ -1,0 +1,221 @@
+/**
+ * The context of a running drill: the cluster, its network links, the load, seeded random choices, and time. The drill
+ * also records its injected faults and check results here.
+ */
+import { connect, type KvdClient } from '@kvd/client';
+import type { MemberChange, MembersQuery, MembersReport } from '@kvd/protocol';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { pick, seededRandom } from '@kvd/bench';
+import type { DrillCluster, ReplicaState, Test } from './cluster/drill-cluster.js';
+import { errorOf, request } from './cluster/http.js';
+import { Network } from './cluster/network.js';
+import { CONNECT_MS } from './load/drill-client.js';
+import { Load } from './load/load.js';
+import type { LiveProgress } from './report/live-progress.js';
+import type { Check, DrillSetting, Injection } from './report/result.js';
+
+export interface DrillContextOptions {
+  /** Receives progress updates. */
+  readonly watcher: LiveProgress;
+  /** Drills change the membership with the code of `kvctl member`, and so test that code as well. */
+  readonly members: {
+    readonly MembersClient: new (
+      endpoints: readonly string[],
+      timeoutMs: number,
+    ) => {
+      ask(): Promise<MembersReport>;
+      request(query: MembersQuery): Promise<MembersReport>;
+    };
+    progressOf(
+      change: MemberChange,
+      report: MembersReport,
+      leaderBefore: number,
+    ): { readonly isDone: boolean; readonly stage: string };
+  };
+}
+
+const CALL_MS = 1_000;
+const LEADER_MS = 20_000;
+const READY_MS = 30_000;
+
+export class Stage {
+  readonly network = new Network();
+  readonly load: Load;
+  readonly random: () => number;
+  readonly injections: Injection[] = [];
+  readonly checks: Check[] = [];
+  /** The origin of all timestamps. It is reset when the load begins. */
+  beganMs = performance.now();
+
+  constructor(
+    readonly setting: DrillSetting,
+    readonly cluster: DrillCluster,
+    readonly options: DrillContextOptions,
+  ) {
+    this.random = seededRandom(setting.seed);
+    this.load = new Load(setting, cluster.endpoints, () => this.now);
+  }
+
+  get now(): number {
+    return performance.now() - this.beganMs;
+  }
+
+  msSince(fromMs: number): number {
+    return Math.round(this.now - fromMs);
+  }
+
+  get ids(): readonly number[] {
+    return this.cluster.ids;
+  }
+
+  /** The number of voters that can fail without loss of availability. */
+  get tolerated(): number {
+    return Math.floor((this.ids.length - 1) / 2);
+  }
+
+  /** Reports a fault, right before it is injected. */
+  inject(what: string): void {
+    const injection = { atMs: this.now, what };
+    this.injections.push(injection);
+    this.options.watcher.injected(injection);
+  }
+
+  /**
+   * Records the result of a check. For several checks with the same name, the first failure is kept, or else the last
+   * result.
+   */
+  check(name: string, ok: boolean, detail: string): void {
+    const known = this.checks.find((check) => check.name === name);
+    if (known === undefined) this.checks.push({ name, ok, detail });
+    else if (known.ok) Object.assign(known, { ok, detail });
+  }
+
+  // Fault injection and recovery
+
+  /** Kills replicas (kill -9). */
+  async kill(...ids: readonly number[]): Promise<void> {
+    this.inject(`kill -9 of ${this.named(ids)}`);
+    await this.cluster.kill(...ids);
+  }
+
+  /** Starts replicas without waiting for them. Founding members are connected through their proxies. */
+  restart(...ids: readonly number[]): void {
+    for (const id of ids) this.cluster.start(id, this.network.dialOf(id));
+  }
+
+  /** Restarts replicas and waits until they are ready. */
+  async startAgain(...ids: readonly number[]): Promise<void> {
+    this.inject(`${this.named(ids)} started again`);
+    this.restart(...ids);
+    await this.ready(...ids);
+  }
+
+  /** Heals all network links. */
+  heal(): void {
+    this.inject('links healed');
+    this.network.heal();
+  }
+
+  /**
+   * Makes a replica campaign, or changes its chaos settings.
+   * @throws Error if the request fails
+   */
+  async chaos(id: number, action: 'campaign' | object): Promise<void> {
+    const call =
+      action === 'campaign'
+        ? { method: 'POST', path: '/v1/chaos/campaign' }
+        : { method: 'PUT', path: '/v1/chaos', body: JSON.stringify(action) };
+    const reply = await request(this.cluster.address(id), call, CALL_MS);
+    if (reply.status !== 200) throw new Error(`replica ${id}: ${errorOf(reply)}`);
+  }
+
+  /** Repeats `round` with one more client, which is closed afterwards. */
+  async repeatWithClient(
+    name: string,
+    timeoutMs: number,
+    round: (kv: KvdClient, count: number) => Promise<void>,
+  ): Promise<void> {
+    const kv = await connect({
+      endpoints: this.cluster.endpoints,
+      name,
+      timeoutMs,
+      connectTimeoutMs: CONNECT_MS,
+    });
+    try {
+      await this.repeat((count) => round(kv, count));
+    } finally {
+      await kv.close();
+    }
+  }
+
+  // Random choices
+
+  pick(count: number, from: readonly number[] = this.ids): number[] {
+    return pick(this.random, from, count);
+  }
+
+  /** Picks any replica but these. */
+  pickOne(...but: readonly number[]): number {
+    return this.pick(1, this.others(...but))[0] ?? 1;
+  }
+
+  others(...than: readonly number[]): number[] {
+    return this.ids.filter((id) => !than.includes(id));
+  }
+
+  // Waiting. Methods that wait for a condition throw an Error on timeout.
+
+  /** Repeats `round` until the drill's time is over, and at least once. `count` begins with 1. */
+  async repeat(round: (count: number) => Promise<void>): Promise<void> {
+    let count = 0;
+    do await round(++count);
+    while (this.now < this.setting.durationMs);
+  }
+
+  /** Waits until the drill's time is over. */
+  rest(): Promise<void> {
+    return sleep(Math.max(0, this.setting.durationMs - this.now));
+  }
+
+  /** Waits for a random time from `fromMs` to `toMs`. */
+  pause(fromMs: number, toMs = fromMs): Promise<void> {
+    return sleep(fromMs + this.random() * (toMs - fromMs));
+  }
+
+  /** Waits for a leader that a majority agrees on, and returns its id. */
+  async leader(): Promise<number> {
+    let leader = 0;
+    await this.cluster.expect(
+      LEADER_MS,
+      async () => {
+        const states = await this.cluster.states();
+        const isAgreed = (id: number): boolean =>
+          states.filter((state) => state.leader === id).length * 2 > this.ids.length;
+        leader = states.find(({ id, role }) => role === 'leader' && isAgreed(id))?.id ?? 0;
+        return leader !== 0;
+      },
+      () => `there was no leader for ${LEADER_MS} ms`,
+    );
+    return leader;
+  }
+
+  /** Waits until the replicas are ready to serve requests. */
+  ready(...ids: readonly number[]): Promise<void> {
+    return this.until(`replicas ${ids.join(', ')} are ready`, () =>
+      this.cluster.areAll((state) => state.ready, ids),
+    );
+  }
+
+  untilState(id: number, what: string, predicate: (state: ReplicaState) => boolean): Promise<void> {
+    return this.until(`replica ${id} ${what}`, () => this.cluster.areAll(predicate, [id]));
+  }
+
+  until(what: string, predicate: Test): Promise<void> {
+    return this.cluster.expect(READY_MS, predicate, () => `gave up waiting until ${what} (${READY_MS} ms)`);
+  }
+
+  private named(ids: readonly number[]): string {
+    if (ids.length === 1) return `replica ${ids[0]}`;
+    return ids.length === this.ids.length ? 'all replicas' : `replicas ${ids.join(' and ')}`;
+  }
+}

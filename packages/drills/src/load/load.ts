@@ -1,0 +1,240 @@
+/**
+ * The load generator of a drill: runs its clients and watchers. Each client performs operations sequentially and
+ * records each request and its result. The timestamps of successes show how long the cluster was unavailable.
+ */
+import { type Completion, HistoryRecorder, type Operation } from '@kvd/checker';
+import { connect, type ConnectOptions, type HistoryRevision, type KvdClient } from '@kvd/client';
+import { parseTxnJson } from '@kvd/protocol';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { messageOf, seededRandom } from '@kvd/bench';
+import { DataInvariantChecker, type DataReport } from '../checks/invariant-checker.js';
+import { Ledger } from '../checks/ledger.js';
+import {
+  CONNECT_MS,
+  type DrillClient,
+  PinnedHttpClient,
+  OPERATION_MS,
+  FailoverClient,
+} from './drill-client.js';
+import { ClientWatcher, StreamWatcher } from './watchers.js';
+import {
+  ACCOUNT_KEYS,
+  ACCOUNT_START,
+  BANK_PREFIX,
+  COUNTER_KEY,
+  type DataCall,
+  type DrillCall,
+  nextDataCall,
+  SHARED_KEYS,
+  Workload,
+} from './workload.js';
+
+/**
+ * Think time: the average pause between two operations of a client. The cluster, not the clients, should keep the
+ * machine busy.
+ */
+const THINK_MS = 3;
+/** The pause after a failure, which can be immediate if nothing is listening. */
+const FAILURE_PAUSE_MS = 60;
+const READS: readonly string[] = ['get', 'scan', 'audit'];
+/** Timeout of operations after all faults have been cleared. */
+const FINAL_TIMEOUT_MS = 15_000;
+/** Time for every watcher to see the last revision after all faults have been cleared. */
+const WATCHED_MS_MAX = 30_000;
+const POLL_MS = 20;
+
+export class Load {
+  /** Records puts, gets, deletes and scans for the checker. Transactions are in the ledger. */
+  readonly recorder: HistoryRecorder;
+  /** The outcomes of all operations. */
+  readonly counts = { ok: 0, fail: 0, unknown: 0 };
+  /** The time of each success, ascending. */
+  readonly successes: number[] = [];
+  /** The number of refusals by error code. */
+  readonly errors = new Map<string, number>();
+  /** The watchers that can be disconnected and moved to another replica. */
+  streams: readonly StreamWatcher[] = [];
+  private watchers: readonly (StreamWatcher | ClientWatcher)[] = [];
+  private readonly ledger = new Ledger();
+  private readonly workloads: readonly Workload[];
+  /** The time of the last successful write of each client. */
+  private readonly lastWrites: number[];
+  private readonly connections: KvdClient[] = [];
+  private loops: readonly Promise<void>[] = [];
+  private stopping = false;
+
+  /** `endpoints` changes in place when a replica is replaced. `now` returns the milliseconds since the drill began. */
+  constructor(
+    private readonly setting: { readonly clients: number; readonly seed: number },
+    private readonly endpoints: readonly string[],
+    private readonly now: () => number,
+  ) {
+    const { clients, seed } = setting;
+    this.recorder = new HistoryRecorder({ now });
+    this.workloads = Array.from(
+      { length: clients },
+      (_, index) => new Workload(`c${index + 1}`, clients, seededRandom(seed * 1_009 + index)),
+    );
+    this.lastWrites = this.workloads.map(() => Number.NEGATIVE_INFINITY);
+  }
+
+  /**
+   * Opens the bank accounts, and starts all watchers and clients.
+   * @throws KvdError if no replica responds
+   */
+  async start(): Promise<void> {
+    const { endpoints } = this;
+    await this.connect({ name: 'judge', timeoutMs: FINAL_TIMEOUT_MS });
+    const watcher = new ClientWatcher(await this.connect({ name: 'watcher' }));
+    this.streams = endpoints.map((_, index) => new StreamWatcher(endpoints, index));
+    this.watchers = [...this.streams, watcher];
+    // The invariant checker needs the whole history at the end.
+    await this.checkerClient.setRetention({ keepRevisions: 0, keepMs: 0 });
+    await this.checkerClient.transact(parseTxnJson(txn(ACCOUNT_KEYS.map((key) => put(key, ACCOUNT_START)))));
+    const opening = this.workloads.map(async (workload, index) => {
+      const { client: name } = workload;
+      const client =
+        index % 2 === 0
+          ? new FailoverClient(await this.connect({ name, timeoutMs: OPERATION_MS }))
+          : new PinnedHttpClient(() => endpoints[(index >> 1) % endpoints.length] ?? '', name);
+      return () => this.work(client, workload, index);
+    });
+    this.loops = (await Promise.all(opening)).map((work) => work());
+  }
+
+  /**
+   * Stops starting operations, waits for those in flight, and queries the cluster for the outcome of unknown
+   * transactions.
+   * @throws any error of a client that is not an operation outcome
+   */
+  async stop(): Promise<void> {
+    this.stopping = true;
+    await Promise.all(this.loops);
+    await this.ledger.settle((name) => this.checkerClient.outcome(name));
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.watchers.map((watcher) => watcher.close()));
+    await Promise.all(this.connections.map((kv) => kv.close()));
+  }
+
+  /** Every key that a client may have written. */
+  get keys(): string[] {
+    return [...SHARED_KEYS, ...this.workloads.flatMap((workload) => workload.ownKeys)];
+  }
+
+  /** Returns true if every client has completed a write since this time. */
+  allSucceededSince(sinceMs: number): boolean {
+    return this.lastWrites.every((last) => last > sinceMs);
+  }
+
+  /** The longest time without a success in an interval, and when it began. */
+  longestGap(fromMs: number, toMs: number): { readonly ms: number; readonly atMs: number } {
+    let longest = { ms: 0, atMs: fromMs };
+    let last = fromMs;
+    for (const at of [...this.successes.filter((time) => time > fromMs && time < toMs), toMs]) {
+      if (at - last > longest.ms) longest = { ms: at - last, atMs: last };
+      last = at;
+    }
+    return longest;
+  }
+
+  /** Reads the whole history of the cluster. @throws KvdError */
+  history(): AsyncIterable<HistoryRevision> {
+    // Without an explicit start it would begin at the oldest retained revision, and never fail.
+    return this.checkerClient.history({ fromRevision: 1 });
+  }
+
+  /**
+   * Runs the invariant checker. Call it when all replicas are up and all writes have stopped. `operations` are those
+   * that the linearizability checker covers.
+   */
+  async judgeData(operations: readonly Operation[]): Promise<DataReport> {
+    const { watchers } = this;
+    const checker = new DataInvariantChecker(this.ledger, watchers);
+    try {
+      for await (const revision of this.history()) checker.take(revision);
+      const deadlineMs = performance.now() + WATCHED_MS_MAX;
+      while (checker.awaitsWatchers && performance.now() < deadlineMs) await sleep(POLL_MS);
+      checker.finish(operations);
+    } catch (error) {
+      checker.find('history', `it cannot be read: ${messageOf(error)}`);
+    }
+    return checker.report;
+  }
+
+  private get checkerClient(): KvdClient {
+    const [first] = this.connections;
+    if (first === undefined) throw new Error('no client was opened');
+    return first;
+  }
+
+  private async connect(options: Partial<ConnectOptions>): Promise<KvdClient> {
+    const kv = await connect({ endpoints: this.endpoints, connectTimeoutMs: CONNECT_MS, ...options });
+    this.connections.push(kv);
+    return kv;
+  }
+
+  private async work(client: DrillClient, workload: Workload, index: number): Promise<void> {
+    const random = seededRandom(this.setting.seed * 2_003 + index);
+    const operate = async (call: DrillCall): Promise<Completion> => {
+      const id = this.recorder.invoke(workload.client, call);
+      const completion = await client.perform(call);
+      this.recorder.complete(id, completion);
+      return completion;
+    };
+    while (!this.stopping) {
+      const call = nextDataCall(random, this.ledger.known) ?? workload.next();
+      const completion = await ('key' in call || 'prefix' in call
+        ? operate(call)
+        : this.performData(client, call));
+      this.counts[completion.outcome] += 1;
+      if (completion.outcome === 'ok') {
+        this.successes.push(this.now());
+        if (!READS.includes(call.op)) this.lastWrites[index] = this.now();
+        await sleep(Math.random() * THINK_MS * 2);
+      } else {
+        const code = /KVD_[A-Z_]+/.exec(completion.error ?? '')?.[0] ?? 'no answer';
+        this.errors.set(code, (this.errors.get(code) ?? 0) + 1);
+        await sleep(FAILURE_PAUSE_MS);
+      }
+    }
+  }
+
+  /** Runs an operation on the bank or the counter, and records the result in the ledger. */
+  private async performData(client: DrillClient, call: DataCall): Promise<Completion> {
+    const { ledger } = this;
+    const floor = ledger.highest;
+    if (call.op === 'audit') {
+      const read = await client.perform({ op: 'scan', prefix: BANK_PREFIX }, call.revision);
+      ledger.noteAudit(call.revision, read, floor);
+      return read;
+    }
+    const changes =
+      call.op === 'add' ? { [COUNTER_KEY]: 1 } : { [call.from]: -call.amount, [call.to]: call.amount };
+    const operations: object[] = [];
+    const compares: object[] = [];
+    for (const [key, delta] of Object.entries(changes)) {
+      if (call.op === 'add' || call.how === 'add') {
+        operations.push({ add: { key, delta } });
+        continue;
+      }
+      const read = await client.perform({ op: 'get', key });
+      if (read.outcome !== 'ok') return read;
+      compares.push({ key, modRevision: read.modRevision ?? 0 });
+      operations.push(put(key, Number(read.value) + delta));
+    }
+    const completion = await client.transact(txn(operations, compares));
+    ledger.noteTxn(call, completion, floor);
+    return completion;
+  }
+}
+
+/** Formats a transaction as JSON. */
+function txn(operations: readonly object[], compares: readonly object[] = []): string {
+  return `{"if":${JSON.stringify(compares)},"then":${JSON.stringify(operations)}}`;
+}
+
+function put(key: string, amount: number): object {
+  return { put: { key, value: String(amount) } };
+}

@@ -1,0 +1,110 @@
+/** Defines the result of a drill: everything that was measured and checked, and the verdict. */
+import type { History, HistoryReport } from '@kvd/checker';
+import type { DataReport, Finding } from '../checks/invariant-checker.js';
+
+/** A fault or other action that the drill applied to the cluster. */
+export interface Injection {
+  /** Milliseconds since the load began. */
+  readonly atMs: number;
+  readonly what: string;
+}
+
+/** A condition that must hold, and whether it did. */
+export interface Check {
+  readonly name: string;
+  readonly ok: boolean;
+  /** A human-readable description of what was found. */
+  readonly detail: string;
+}
+
+export interface DrillSetting {
+  readonly name: string;
+  readonly about: string;
+  readonly replicas: number;
+  readonly clients: number;
+  readonly seed: number;
+  readonly durationMs: number;
+}
+
+export interface SkippedDrill extends DrillSetting {
+  readonly verdict: 'skipped';
+  readonly reason: string;
+}
+
+export interface FinishedDrill extends DrillSetting {
+  readonly verdict: 'passed' | 'failed';
+  /** How long the load lasted, until all clients were served again. */
+  readonly tookMs: number;
+  readonly injections: readonly Injection[];
+  /** The longest time without a success of any client, and when it began. */
+  readonly longestGap: { readonly ms: number; readonly atMs: number };
+  readonly checks: readonly Check[];
+  readonly history: History;
+  readonly report: HistoryReport;
+  /** The verdict on transactions, counter, watchers and the cluster's own history. */
+  readonly data: DataReport;
+  /** The number of refusals by error code. */
+  readonly errors: ReadonlyMap<string, number>;
+  /**
+   * The hash of the state that all replicas share at the end. Null when they differ, or when some did not
+   * answer.
+   */
+  readonly stateHash: string | null;
+  /** The directory that a failed drill leaves for inspection. Null when it passed. */
+  readonly scratch: string | null;
+}
+
+export type DrillResult = SkippedDrill | FinishedDrill;
+
+/** Formats a result as one line of JSON. Programs rely on its fields. */
+export function resultLine(result: DrillResult): Record<string, unknown> {
+  const { name, verdict, replicas, clients, seed, durationMs } = result;
+  const setting = { drill: name, verdict, replicas, clients, seed, durationMs };
+  if (result.verdict === 'skipped') return { ...setting, reason: result.reason };
+  const { report, data, longestGap } = result;
+  const { linearizability } = report;
+  return {
+    ...setting,
+    tookMs: Math.round(result.tookMs),
+    operations: report.operations,
+    acknowledged: report.acknowledged,
+    refused: report.failed,
+    unknown: report.unknown,
+    errors: Object.fromEntries(result.errors),
+    longestGapMs: Math.round(longestGap.ms),
+    longestGapAtMs: Math.round(longestGap.atMs),
+    injected: result.injections.map(({ atMs, what }) => ({ atMs: Math.round(atMs), what })),
+    linearizable: linearizability.verdict === 'undecided' ? null : linearizability.verdict === 'linearizable',
+    violations: linearizability.violations.map(({ key, explanation, operations }) => ({
+      key,
+      explanation,
+      operations: operations.map((index) => result.history.operations[index]),
+    })),
+    lost: report.lost.count,
+    repeated: report.repeated.count + data.repeated,
+    revisionsWrong: report.revisions.count,
+    revisions: data.revision,
+    bank: { ok: isFine(data, 'bank'), ...data.bank },
+    counter: { ok: isFine(data, 'counter'), ...data.counter },
+    watchers: { ok: isFine(data, 'watchers'), list: data.watchers },
+    findings: findingsOf(result),
+    stateHash: result.stateHash,
+    hashesEqual: result.stateHash !== null,
+    checks: result.checks,
+    scratch: result.scratch,
+  };
+}
+
+/** Lists everything that is wrong, except violations of linearizability. */
+export function findingsOf({ report, data }: FinishedDrill): string[] {
+  const { lost, repeated, revisions } = report;
+  return [
+    ...[...lost.list, ...repeated.list, ...revisions.list].map(({ explanation }) => explanation),
+    ...data.findings.map(({ about, text }) => `${about}: ${text}`),
+  ];
+}
+
+/** Returns whether this part of the data has no findings, or null if it could not be checked. */
+export function isFine(data: DataReport, about: Finding['about']): boolean | null {
+  return data.isJudged ? data.findings.every((finding) => finding.about !== about) : null;
+}

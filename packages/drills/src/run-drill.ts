@@ -1,0 +1,225 @@
+/**
+ * Runs one drill: starts a cluster of real processes from a template, puts it under load, lets the drill inject its
+ * faults, clears all faults, and checks the invariants. A drill that aborts has failed, but what happened up to that
+ * point is still checked.
+ */
+import { checkHistory, formatFinal, formatHeader, formatOperation, type History } from '@kvd/checker';
+import { mkdirSync, rmSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
+import path from 'node:path';
+import { messageOf } from '@kvd/bench';
+import { DrillCluster } from './cluster/drill-cluster.js';
+import { EFFECTS } from './cluster/link-proxy.js';
+import type { Templates } from './cluster/templates.js';
+import { type Drill, DrillUnsupportedError } from './drill.js';
+import { staleScan } from './load/drill-client.js';
+import { OWN_PREFIX, SHARED_PREFIX } from './load/workload.js';
+import type { DrillResult, DrillSetting, FinishedDrill } from './report/result.js';
+import { Stage, type DrillContextOptions } from './drill-context.js';
+
+/** The longest tolerated unavailability of a cluster whose majority is always up and connected. */
+const GAP_MS_MAX = 5_000;
+/** Time allowed after all faults are cleared for every client to be served, and for all states to converge. */
+const RECOVERY_MS_MAX = 30_000;
+const CALM_MS = 300;
+const CHECK_MS_MAX = 60_000;
+const PROGRESS_MS = 200;
+/** A replica logs this when the state hashes of the others show that its state has diverged. */
+const DIVERGED = '"event":"state-diverged"';
+
+export interface RunOptions extends DrillContextOptions {
+  /** The parent of the drill's scratch directory, which is removed when the drill passes. */
+  readonly dir: string;
+  readonly templates: Templates;
+}
+
+/** @throws `TrialSetupError` if no cluster can be founded for the template */
+export async function runDrill(
+  drill: Drill,
+  setting: DrillSetting,
+  options: RunOptions,
+): Promise<DrillResult> {
+  const dir = path.join(options.dir, drill.name);
+  mkdirSync(dir);
+  options.watcher.phase('starting');
+  const template = await options.templates.of(setting.replicas);
+  const stage = new Stage(setting, new DrillCluster(dir, template.port, setting.replicas), options);
+  const { cluster, network, load } = stage;
+  let finished: FinishedDrill;
+  try {
+    await network.open(cluster.ids, (id) => cluster.address(id), stage.random);
+    drill.prepare?.(stage);
+    finished = await checkDrill(drill, stage, await injectFaultsUnderLoad(drill, stage, template.dir));
+  } catch (error) {
+    if (!(error instanceof DrillUnsupportedError)) throw error;
+    return { ...setting, verdict: 'skipped', reason: error.message };
+  } finally {
+    await load.close();
+    await cluster.close();
+    network.close();
+    drill.cleanUp?.(stage);
+  }
+  if (finished.verdict === 'passed') rmSync(dir, { recursive: true, force: true });
+  else await writeFile(path.join(dir, 'history.jsonl'), linesOf(finished.history));
+  return finished;
+}
+
+/**
+ * Injects the faults under load, then clears them. Returns the time at which the load began and the time at which all
+ * clients were served again.
+ */
+async function injectFaultsUnderLoad(
+  drill: Drill,
+  stage: Stage,
+  templateDir: string,
+): Promise<[fromMs: number, toMs: number]> {
+  const { cluster, network, load } = stage;
+  const onAborted = (error: unknown): void =>
+    stage.check('the drill was done', false, `it broke off: ${messageOf(error)}`);
+  let loadedMs = 0;
+  let progress: NodeJS.Timeout | undefined;
+  try {
+    cluster.adopt(templateDir);
+    stage.restart(...stage.ids);
+    await stage.ready(...stage.ids);
+    stage.beganMs = performance.now();
+    await load.start();
+    loadedMs = stage.now;
+    progress = setInterval(() => stage.options.watcher.progress(load, stage.now), PROGRESS_MS);
+    await stage.pause(CALM_MS);
+    await drill.inflict(stage);
+    if (drill.links !== undefined) {
+      const detail = drill.links.map((effect) => `${network.count(effect)} ${EFFECTS[effect]}`).join(', ');
+      stage.check(
+        'the links did as they were told',
+        drill.links.every((effect) => network.count(effect) > 0),
+        detail,
+      );
+    }
+    stage.check('the drill was done', true, `${stage.injections.length} injections`);
+  } catch (error) {
+    onAborted(error);
+  }
+  try {
+    const endedMs = await recover(stage);
+    await drill.examine?.(stage).catch(onAborted);
+    await load.stop();
+    return [loadedMs, endedMs];
+  } finally {
+    clearInterval(progress);
+  }
+}
+
+/** Clears all faults and waits until all clients are served. Returns the time at which that happened. */
+async function recover(stage: Stage): Promise<number> {
+  const { cluster, network, load } = stage;
+  network.heal();
+  for (const id of stage.ids) cluster.resume(id);
+  stage.restart(...stage.others(...cluster.running));
+  const healedMs = stage.now;
+  const served = await cluster.waitFor(RECOVERY_MS_MAX, () => load.allSucceededSince(healedMs));
+  const tookMs = stage.msSince(healedMs);
+  stage.check(
+    'every client was served again',
+    served,
+    served ? `${tookMs} ms after the last fault` : `not within ${tookMs} ms`,
+  );
+  return stage.now;
+}
+
+async function checkDrill(
+  drill: Drill,
+  stage: Stage,
+  [loadedMs, tookMs]: [number, number],
+): Promise<FinishedDrill> {
+  const { cluster, load, injections, checks } = stage;
+  stage.options.watcher.phase('comparing states, checking the history');
+  const stateHash = await compareStates(stage);
+  for (const id of cluster.running)
+    await readFinals(stage, id).catch((error) =>
+      stage.check('every replica can be read', false, `replica ${id}: ${messageOf(error)}`),
+    );
+  const longestGap = load.longestGap(loadedMs, tookMs);
+  if (!drill.mayStall) {
+    const detail = `longest break ${Math.round(longestGap.ms)} ms, at most ${GAP_MS_MAX} ms`;
+    stage.check('operations went on', longestGap.ms <= GAP_MS_MAX, detail);
+  }
+  for (const surprise of cluster.surprises) stage.check('no replica ended by itself', false, surprise);
+  const history = load.recorder.history();
+  const data = await load.judgeData(history.operations);
+
+  // A drill without writes would lose nothing and prove nothing.
+  const done = (op: string): number =>
+    history.operations.filter((each) => each.op === op && each.outcome === 'ok').length;
+  const [puts, gets, transactions] = [done('put'), done('get'), data.bank.transfers + data.counter.value];
+  stage.check(
+    'there was something to lose',
+    Math.min(puts, gets, transactions) > 0,
+    `${puts} puts, ${gets} gets, ${transactions} transactions`,
+  );
+
+  const report = checkHistory(history, { timeLimitMs: CHECK_MS_MAX, now: () => performance.now() });
+  const ok = report.verdict === 'ok' && data.findings.length === 0 && checks.every((check) => check.ok);
+  return {
+    ...stage.setting,
+    verdict: ok ? 'passed' : 'failed',
+    tookMs,
+    injections,
+    longestGap,
+    checks,
+    history,
+    report,
+    data,
+    errors: load.errors,
+    stateHash,
+    scratch: ok ? null : cluster.dir,
+  };
+}
+
+/**
+ * The convergence check: waits until all replicas have applied the same slots. Returns their common state hash, or
+ * null.
+ */
+async function compareStates(stage: Stage): Promise<string | null> {
+  const { cluster, ids } = stage;
+  let found = 'not all replicas answered';
+  let hash: string | null = null;
+  await cluster.waitFor(RECOVERY_MS_MAX, async () => {
+    const states = await cluster.states();
+    if (states.length < ids.length) return false;
+    const goal = Math.max(...states.map((state) => state.chosenThrough));
+    const behind = states.filter((state) => state.appliedThrough !== goal);
+    found = `replicas ${behind.map((state) => state.id).join(', ')} did not catch up with slot ${goal}`;
+    if (behind.length > 0) return false;
+    const hashes = new Set(states.map((state) => state.stateHash));
+    found = [...hashes].join(', ');
+    hash = hashes.size === 1 ? found : null;
+    return true;
+  });
+  // A replica that detected divergence has replaced its state and is correct at the end, but it still counts as a
+  // failure.
+  const diverged = ids.filter((id) => cluster.log(id).includes(DIVERGED));
+  if (diverged.length > 0) found = `found wrong, and replaced: the state of replica ${diverged.join(', ')}`;
+  stage.check('all replicas hold the same', hash === found, found);
+  return hash;
+}
+
+/**
+ * Records a replica's final value of every key that a client may have written.
+ * @throws Error if the replica does not respond
+ */
+async function readFinals({ cluster, load }: Stage, id: number): Promise<void> {
+  const scan = (prefix: string) => staleScan(cluster.address(id), prefix);
+  const entries = new Map(
+    [...(await scan(SHARED_PREFIX)), ...(await scan(OWN_PREFIX))].map((entry) => [entry.key, entry]),
+  );
+  for (const key of load.keys)
+    load.recorder.final({ replica: String(id), key, value: null, ...entries.get(key) });
+}
+
+/** The history as JSON lines, which `kvctl check` reads. */
+function* linesOf({ operations, finals = [] }: History): Iterable<string> {
+  yield `${formatHeader({})}\n`;
+  for (const operation of operations) yield `${formatOperation(operation)}\n`;
+  for (const final of finals) yield `${formatFinal(final)}\n`;
+}

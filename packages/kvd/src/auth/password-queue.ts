@@ -1,0 +1,177 @@
+/**
+ * A fair queue of passwords waiting for the hashing thread. The thread takes one at a time, round-robin across networks
+ * and, within a network, across connections. When the queue overflows, it sheds requests first from networks that
+ * recently sent a wrong password, then from the network and connection with the most requests. So a brute-force
+ * attacker mainly delays its own network.
+ */
+import { Worker } from 'node:worker_threads';
+import { KvdError } from '@kvd/protocol';
+import { remember } from '../basics.js';
+import type { Task } from './password-thread.js';
+
+/** The client that sent a password: its address and its connection. */
+export interface PasswordClient {
+  readonly address: string;
+  readonly connection: object;
+  /** Registers a callback for when the result is no longer wanted. */
+  readonly whenGone: (callback: () => void) => void;
+}
+
+interface Job {
+  readonly task: Task;
+  readonly resolve: (answer: string | boolean) => void;
+  readonly reject: (error: Error) => void;
+  isWanted: boolean;
+}
+
+type NetworkQueue = Map<object, Job[]>;
+type Thread = Pick<Worker, 'on' | 'postMessage' | 'terminate' | 'unref'>;
+
+/** The queue limit. The last request in a full queue waits about six seconds. */
+const WAITING_MAX = 32;
+/** How long a wrong password is remembered. */
+const SUSPECT_MS = 10 * 60_000;
+/** The compiled file, even when this module runs from source. */
+const THREAD = new URL('../../dist/auth/password-thread.js', import.meta.url);
+
+export class PasswordQueue {
+  readonly #createThread: () => Thread;
+  #thread: Thread | null = null;
+  #running: Job | null = null;
+  #waiting = 0;
+  /** The networks, in round-robin order. */
+  readonly #byNetwork = new Map<string, NetworkQueue>();
+  /** When each network last sent a wrong password. Networks that may be guessing passwords are shed first. */
+  readonly #wrongMs = new Map<string, number>();
+
+  constructor(createThread: () => Thread = () => new Worker(THREAD)) {
+    this.#createThread = createThread;
+  }
+
+  /** @throws KvdError KVD_OVERLOADED */
+  async hash(password: string, client: PasswordClient): Promise<string> {
+    return String(await this.#enqueue({ type: 'hash', password }, client));
+  }
+
+  /**
+   * Whether the password matches the hash. `hash` is null if there is no stored hash.
+   * @throws KvdError KVD_OVERLOADED
+   */
+  async check(password: string, hash: string | null, client: PasswordClient): Promise<boolean> {
+    const isRight = (await this.#enqueue({ type: 'check', password, hash }, client)) === true;
+    const network = networkOf(client.address);
+    if (isRight) this.#wrongMs.delete(network);
+    else remember(this.#wrongMs, network, performance.now());
+    return isRight;
+  }
+
+  async close(): Promise<void> {
+    const thread = this.#thread;
+    this.#thread = null;
+    await thread?.terminate();
+  }
+
+  #enqueue(task: Task, { address, connection, whenGone }: PasswordClient): Promise<string | boolean> {
+    return new Promise((resolve, reject) => {
+      const job: Job = { task, resolve, reject, isWanted: true };
+      whenGone(() => {
+        job.isWanted = false;
+      });
+      const network = networkOf(address);
+      const queue: NetworkQueue = this.#byNetwork.get(network) ?? new Map();
+      this.#byNetwork.set(network, queue);
+      queue.set(connection, [...(queue.get(connection) ?? []), job]);
+      this.#waiting += 1;
+      if (this.#waiting > WAITING_MAX) this.#shedLoad();
+      this.#next();
+    });
+  }
+
+  #shedLoad(): void {
+    const isSuspect = (network: string): boolean =>
+      performance.now() - (this.#wrongMs.get(network) ?? Number.NEGATIVE_INFINITY) < SUSPECT_MS;
+    const countIn = (queue: NetworkQueue, network: string): number =>
+      countOf(queue) + (isSuspect(network) ? WAITING_MAX : 0);
+    const [network, queue] = longest(this.#byNetwork, countIn);
+    const [connection] = longest(queue, ({ length }) => length);
+    const job = this.#take(network, queue, connection, 'last');
+    job?.reject(new KvdError('KVD_OVERLOADED', 'too many passwords wait to be checked; try again'));
+  }
+
+  #next(): void {
+    if (this.#running !== null) return;
+    const [first] = this.#byNetwork;
+    if (first === undefined) return;
+    const [network, queue] = first;
+    const [connection] = [...queue.keys()];
+    const job = connection && this.#take(network, queue, connection, 'first');
+    if (!job) return;
+    if (!job.isWanted) {
+      job.reject(new KvdError('KVD_TIMEOUT', 'nobody waits for this password any more'));
+      this.#next();
+      return;
+    }
+    this.#running = job;
+    this.#thread ??= this.#start();
+    this.#thread.postMessage(job.task);
+  }
+
+  /** Removes a job. Taking the first one also moves its connection and network to the back of the round-robin order. */
+  #take(network: string, queue: NetworkQueue, connection: object, which: 'first' | 'last'): Job | undefined {
+    const jobs = queue.get(connection) ?? [];
+    const job = which === 'first' ? jobs.shift() : jobs.pop();
+    this.#waiting -= 1;
+    if (which === 'first' || jobs.length === 0) {
+      queue.delete(connection);
+      if (jobs.length > 0) queue.set(connection, jobs);
+    }
+    if (which === 'first' || queue.size === 0) {
+      this.#byNetwork.delete(network);
+      if (queue.size > 0) this.#byNetwork.set(network, queue);
+    }
+    return job;
+  }
+
+  #start(): Thread {
+    const thread = this.#createThread();
+    thread.unref();
+    thread.on('message', (answer: string | boolean) => this.#end((job) => job.resolve(answer)));
+    thread.on('error', (error) => {
+      this.#thread = null;
+      this.#end((job) => job.reject(error));
+    });
+    return thread;
+  }
+
+  #end(settle: (job: Job) => void): void {
+    const job = this.#running;
+    this.#running = null;
+    if (job !== null) settle(job);
+    this.#next();
+  }
+}
+
+function countOf(queue: NetworkQueue): number {
+  return [...queue.values()].reduce((sum, { length }) => sum + length, 0);
+}
+
+/** The entry with the highest count. Ties go to the latest, because the others have waited longer. */
+function longest<Key, Value>(
+  entries: ReadonlyMap<Key, Value>,
+  count: (value: Value, key: Key) => number,
+): readonly [Key, Value] {
+  return [...entries].reduce((best, each) =>
+    count(each[1], each[0]) >= count(best[1], best[0]) ? each : best,
+  );
+}
+
+/** The owner of an IPv6 address usually controls its whole /64 network, so all addresses in it count as one client. */
+export function networkOf(address: string): string {
+  const groups = address.split(':');
+  if (groups.length < 3 || address.includes('.')) return address;
+  const [head = '', tail = ''] = address.split('::');
+  const before = head === '' ? [] : head.split(':');
+  const after = tail === '' ? [] : tail.split(':');
+  const zeros = address.includes('::') ? Math.max(0, 8 - before.length - after.length) : 0;
+  return [...before, ...Array.from({ length: zeros }, () => '0'), ...after].slice(0, 4).join(':');
+}

@@ -1,0 +1,246 @@
+/**
+ * Authorization: the single permission check that decides whether a token may do something. It is pure, because every
+ * replica authorizes commands when it applies them, and all must reach the same result.
+ */
+import { ETCD_LEVEL, LEVEL } from '../cluster-version.js';
+import type { LeaseId, SessionId } from '../commands/base-types.js';
+import type { ErrorCode } from '../errors.js';
+import { prefixEnd } from '../prefix.js';
+import type { RequiredPermission } from './required-permission.js';
+import { NO_QUOTA, type Quota } from './quotas.js';
+import {
+  type Access,
+  BACKUP_ROLE,
+  ownerOf,
+  type RangeAccess,
+  type RangeGrant,
+  type TokenRights,
+} from './tokens.js';
+
+/** The principal: an authenticated token and its permissions. */
+export interface Principal {
+  readonly name: string;
+  /** The name under which the token owns sessions and leases (ownerOf in tokens.ts). */
+  readonly owner: string;
+  readonly admin: boolean;
+  /** Whether it may take backups. */
+  readonly backups: boolean;
+  readonly readable: KeyRanges;
+  readonly writable: KeyRanges;
+  readonly quota: Quota;
+}
+
+/** Looks up the owners of the sessions and leases in the state machine. */
+export interface Owners {
+  /** The owner of the session; undefined: it is not open. */
+  ofSession(session: SessionId): string | undefined;
+  /** The owner of the lease. Empty if it was granted before tokens existed; undefined if there is no such lease. */
+  ofLease(lease: LeaseId): string | undefined;
+  keysOfLease(lease: LeaseId): Iterable<Uint8Array>;
+}
+
+export interface Refusal {
+  /** KVD_UNAVAILABLE: the decision cannot be made yet. */
+  readonly code: Extract<
+    ErrorCode,
+    'KVD_UNAUTHENTICATED' | 'KVD_FORBIDDEN' | 'KVD_SESSION_EXPIRED' | 'KVD_UNAVAILABLE'
+  >;
+  readonly message: string;
+}
+
+const UNAUTHENTICATED: Refusal = {
+  code: 'KVD_UNAUTHENTICATED',
+  message: 'this cluster asks for a token, and none came that is valid',
+};
+
+export function principalOf({
+  name,
+  identity = 0,
+  rights,
+  ranges = [],
+  roles = [],
+  quota = NO_QUOTA,
+}: {
+  readonly name: string;
+  /** The number of the token; absent: 0. */
+  readonly identity?: number;
+  readonly rights: Pick<TokenRights, 'admin' | 'grants'>;
+  /** Its range permissions, including those of its roles. */
+  readonly ranges?: readonly RangeGrant[];
+  /** The names of its roles. */
+  readonly roles?: readonly string[];
+  readonly quota?: Quota;
+}): Principal {
+  const { admin, grants } = rights;
+  const all = [
+    ...grants.map(({ access, prefix }): RangeGrant => ({ access, ...rangeOfPrefix(prefix) })),
+    ...ranges,
+  ];
+  const of = (wanted: readonly RangeAccess[]): KeyRanges =>
+    new KeyRanges(all.filter(({ access }) => wanted.includes(access)));
+  return {
+    name,
+    owner: ownerOf(name, identity),
+    admin,
+    backups: admin || roles.includes(BACKUP_ROLE),
+    readable: of(['read', 'write']),
+    writable: admin ? ALL_KEYS : of(['write', 'write-only']),
+    quota,
+  };
+}
+
+/**
+ * Checks the required permissions. Returns why the request is denied, or null if it is allowed. A null principal means
+ * that there is no valid token. For a command that is being applied, `level` is the cluster version of its slot.
+ */
+export function refusalOf(
+  needs: readonly RequiredPermission[],
+  principal: Principal | null,
+  owners: Owners,
+  level = LEVEL,
+): Refusal | null {
+  if (needs.length === 0) return null;
+  if (principal === null) return UNAUTHENTICATED;
+  if (principal.admin) return null;
+  for (const need of needs) {
+    if (need.type === 'new-lease' && level >= ETCD_LEVEL) continue;
+    const refusal = refusalOfOne(need, principal, owners);
+    if (refusal !== null) return refusal;
+  }
+  return null;
+}
+
+function refusalOfOne(need: RequiredPermission, principal: Principal, owners: Owners): Refusal | null {
+  switch (need.type) {
+    case 'token':
+      return null;
+    case 'admin':
+      return forbidden(principal, 'is not for an admin');
+    case 'backup':
+      return principal.backups
+        ? null
+        : forbidden(principal, `may not take backups: it needs the role ${BACKUP_ROLE}`);
+    case 'new-lease':
+    case 'some-write':
+      return principal.writable.isEmpty ? forbidden(principal, 'may not write anything') : null;
+    case 'key':
+      return rangesFor(principal, need.access).has(need.key)
+        ? null
+        : forbidden(principal, `may not ${need.access} ${shown(need.key)}`);
+    case 'range':
+      return rangesFor(principal, need.access).covers(need.from, need.to)
+        ? null
+        : forbidden(principal, `may not ${need.access} all keys ${shownRange(need.from, need.to)}`);
+    case 'new-key': {
+      const { access, prefix } = need;
+      return refusalOfOne({ type: 'range', access, from: prefix, to: prefixEnd(prefix) }, principal, owners);
+    }
+    case 'session': {
+      const owner = owners.ofSession(need.session);
+      if (owner === undefined || owner === principal.owner) return null;
+      // The same error as for an expired session, so that the client opens its own.
+      return {
+        code: 'KVD_SESSION_EXPIRED',
+        message: `session ${need.session} is not one of ${principal.name}`,
+      };
+    }
+    case 'lease':
+      return ownsLease(need.lease, principal, owners)
+        ? null
+        : forbidden(principal, `was not granted lease ${need.lease}`);
+  }
+}
+
+function rangeOfPrefix(from: Uint8Array): { readonly from: Uint8Array; readonly to: Uint8Array } {
+  return { from, to: prefixEnd(from) };
+}
+
+function ownsLease(lease: LeaseId, principal: Principal, owners: Owners): boolean {
+  const owner = owners.ofLease(lease);
+  if (owner !== '') return owner === undefined || owner === principal.owner;
+  if (principal.writable.isEmpty) return false;
+  for (const key of owners.keysOfLease(lease)) if (!principal.writable.has(key)) return false;
+  return true;
+}
+
+function rangesFor(principal: Principal, access: Access): KeyRanges {
+  return access === 'write' ? principal.writable : principal.readable;
+}
+
+function forbidden({ name }: Principal, why: string): Refusal {
+  return { code: 'KVD_FORBIDDEN', message: `the token ${name} ${why}` };
+}
+
+/** The beginning of a key, on one line, for an error message. */
+function shown(key: Uint8Array): string {
+  return JSON.stringify(Buffer.from(key.subarray(0, 64)).toString('utf8'));
+}
+
+function shownRange(from: Uint8Array, to: Uint8Array): string {
+  return to.length === 0 ? `from ${shown(from)} on` : `from ${shown(from)} to ${shown(to)}`;
+}
+
+/**
+ * The keys that a token may access. Overlapping and adjacent ranges are merged, so a range of keys is allowed if a
+ * single range covers it.
+ */
+interface KeyRange {
+  readonly from: Uint8Array;
+  /** Exclusive. Empty: no upper bound. */
+  readonly to: Uint8Array;
+}
+
+export class KeyRanges {
+  /** The ranges, ascending. Between two of them there are keys that belong to neither. */
+  private readonly ranges: readonly KeyRange[];
+
+  constructor(ranges: readonly KeyRange[]) {
+    const sorted = ranges.toSorted((a, b) => Buffer.compare(a.from, b.from));
+    const joined: KeyRange[] = [];
+    for (const range of sorted) {
+      const last = joined.at(-1);
+      if (last === undefined || isBeyond(range.from, last.to)) joined.push(range);
+      else if (endsBefore(last.to, range.to)) joined[joined.length - 1] = { from: last.from, to: range.to };
+    }
+    this.ranges = joined;
+  }
+
+  get isEmpty(): boolean {
+    return this.ranges.length === 0;
+  }
+
+  has(key: Uint8Array): boolean {
+    return this.rangeWith(key) !== undefined;
+  }
+
+  /** The range that contains the key. It is the same object each time. */
+  rangeWith(key: Uint8Array): KeyRange | undefined {
+    return this.ranges.find(({ from, to }) => Buffer.compare(from, key) <= 0 && isBefore(key, to));
+  }
+
+  /** Whether the other range overlaps any of these. */
+  meets(other: KeyRange): boolean {
+    return this.ranges.some(({ from, to }) => isBefore(from, other.to) && isBefore(other.from, to));
+  }
+
+  /** Are all keys k with from <= k < to among these? An empty `to` means no upper bound. */
+  covers(from: Uint8Array, to: Uint8Array): boolean {
+    return this.ranges.some((range) => Buffer.compare(range.from, from) <= 0 && !endsBefore(range.to, to));
+  }
+}
+
+const ALL_KEYS = new KeyRanges([rangeOfPrefix(new Uint8Array(0))]);
+
+function isBefore(key: Uint8Array, end: Uint8Array): boolean {
+  return end.length === 0 || Buffer.compare(key, end) < 0;
+}
+
+/** Is there a key between the exclusive end `to` and `from`? */
+function isBeyond(from: Uint8Array, to: Uint8Array): boolean {
+  return to.length > 0 && Buffer.compare(from, to) > 0;
+}
+
+/** Does a range that ends with `a` end before one that ends with `b`? */
+function endsBefore(a: Uint8Array, b: Uint8Array): boolean {
+  return a.length > 0 && (b.length === 0 || Buffer.compare(a, b) < 0);
+}

@@ -1,0 +1,69 @@
+/** The permissions that a request can require. command-permissions.ts and requests.ts define which request requires which. */
+import type { LeaseId, SessionId } from '../commands/base-types.js';
+import { journalPrefix, JOURNALS_PREFIX } from '../journal/journals.js';
+import { prefixEnd } from '../prefix.js';
+import { queuePrefix } from '../queue/queues.js';
+import type { Access } from './tokens.js';
+
+export type RequiredPermission =
+  /** Any token that is valid. */
+  | { readonly type: 'token' }
+  | { readonly type: 'admin' }
+  /** Access to all data, through backups and the log. */
+  | { readonly type: 'backup' }
+  | { readonly type: 'key'; readonly access: Access; readonly key: Uint8Array }
+  /** All keys k with from <= k < to. An empty `to` means no upper bound. */
+  | { readonly type: 'range'; readonly access: Access; readonly from: Uint8Array; readonly to: Uint8Array }
+  /** A new key with this prefix, chosen by the state machine. */
+  | { readonly type: 'new-key'; readonly access: 'write'; readonly prefix: Uint8Array }
+  /** Write permission on at least one key. */
+  | { readonly type: 'some-write' }
+  /** The same below ETCD_LEVEL. From that cluster version on, any token. */
+  | { readonly type: 'new-lease' }
+  /** Ownership of the session: the token must have opened it. */
+  | { readonly type: 'session'; readonly session: SessionId }
+  /** Ownership of the lease: it must have been granted to the token. */
+  | { readonly type: 'lease'; readonly lease: LeaseId };
+
+/** For requests that require no permission, not even a token. */
+export const NOTHING: readonly RequiredPermission[] = [];
+export const ANY_TOKEN: readonly RequiredPermission[] = [{ type: 'token' }];
+export const ADMIN: readonly RequiredPermission[] = [{ type: 'admin' }];
+export const BACKUP: readonly RequiredPermission[] = [{ type: 'backup' }];
+export const SOME_WRITE: readonly RequiredPermission[] = [{ type: 'some-write' }];
+
+export const read = (key: Uint8Array): RequiredPermission => ({ type: 'key', access: 'read', key });
+export const write = (key: Uint8Array): RequiredPermission => ({ type: 'key', access: 'write', key });
+export const newKey = (prefix: string): RequiredPermission => ({
+  type: 'new-key',
+  access: 'write',
+  prefix: Buffer.from(prefix),
+});
+export function range(
+  access: Access,
+  { from, to }: { from: Uint8Array; to: Uint8Array },
+): RequiredPermission {
+  return { type: 'range', access, from, to };
+}
+
+/** Requires nothing for session 0, which means no session. */
+export function ofSession(session: SessionId): readonly RequiredPermission[] {
+  return session === 0 ? NOTHING : [{ type: 'session', session }];
+}
+
+/** Permission for all entries of a journal, or of all journals if the name is empty. */
+export function ofJournal(access: Access, name: string): RequiredPermission {
+  const from = Buffer.from(name === '' ? JOURNALS_PREFIX : journalPrefix(name));
+  return range(access, { from, to: prefixEnd(from) });
+}
+
+/** Permission for all keys of a queue. */
+export function ofQueue(access: Access, name: string): RequiredPermission {
+  const from = Buffer.from(queuePrefix(name));
+  return range(access, { from, to: prefixEnd(from) });
+}
+
+/** Requires nothing for lease 0, which means no lease. */
+export function ofLease(lease: LeaseId): readonly RequiredPermission[] {
+  return lease === 0 ? NOTHING : [{ type: 'lease', lease }];
+}

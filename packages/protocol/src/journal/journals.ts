@@ -1,0 +1,122 @@
+/**
+ * The key layout of journals. Entry 7 of the journal `orders` is the value of the key
+ * `kvd/journal/orders/0000000000000007`, so key order is entry order.
+ */
+import { JOBS_LEVEL } from '../cluster-version.js';
+import { KvdError } from '../errors.js';
+import { JOURNAL_NAME_BYTES_MAX } from '../limits.js';
+import { type Codec, codec } from '../msgpack/codec.js';
+
+/** The name of a journal or a queue in a command. */
+export function nameCodec(what: 'journal' | 'queue'): Codec<string> {
+  return codec(
+    (out, name) => {
+      checkName(what, name);
+      out.str(name, JOURNAL_NAME_BYTES_MAX);
+    },
+    (reader) => {
+      const name = reader.readStr(`name of a ${what}`, JOURNAL_NAME_BYTES_MAX);
+      checkName(what, name);
+      return name;
+    },
+  );
+}
+
+export const journalName: Codec<string> = nameCodec('journal');
+
+/** All journals are below this prefix. */
+export const JOURNALS_PREFIX = 'kvd/journal/';
+/**
+ * The log of a replicated object is also a journal, but is stored among the object's keys: the log of `bank` is the
+ * journal `object/bank`, under `kvd/object/bank/log/`.
+ */
+const OBJECT = 'object/';
+/** Digits of a number in a key: enough for 2^53 - 1. */
+const NUMBER_DIGITS = 16;
+
+/**
+ * The retention policy of a journal: an entry is kept if either bound covers it. A bound of 0 does not apply; if both
+ * are 0, everything is kept.
+ */
+export interface JournalRetention {
+  readonly keepEntries: number;
+  /** How long entries are kept, on the cluster's clock. */
+  readonly keepMs: number;
+}
+
+/**
+ * Returns the prefix of the journal's keys.
+ * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the name is not a valid journal name
+ */
+export function journalPrefix(name: string): string {
+  checkJournalName(name);
+  return name.startsWith(OBJECT) ? `kvd/${name}/log/` : `${JOURNALS_PREFIX}${name}/`;
+}
+
+/** The suffix of an entry's key, after the prefix of its journal. */
+export function journalDigits(index: number): string {
+  return String(index).padStart(NUMBER_DIGITS, '0');
+}
+
+/** Returns the index of the entry with this key, or null if the key is not that of an entry. */
+export function journalIndex(prefix: string, key: string): number | null {
+  const digits = key.slice(prefix.length);
+  if (!key.startsWith(prefix) || !/^\d{16}$/.test(digits)) return null;
+  const index = Number(digits);
+  return index > 0 && Number.isSafeInteger(index) ? index : null;
+}
+
+/**
+ * The keys whose sequence numbers the state machine assigns: prefix, name and digits. The first digit must be 0: a
+ * number so high that it leaves no room above it cannot be genuine.
+ */
+const ENTRY = /^(kvd\/(?:journal\/([^/]+)|(object\/[^/]+)\/log)\/)0(\d{15})$/;
+const QUEUE_POSITION = /^(kvd\/queue\/([^/]+)\/)(?:ready\/|later\/\d{16}-)([+:]\d{6}-)?0(\d{15})$/;
+
+/**
+ * If the key looks like one that the state machine generates at this cluster version, returns its sequence number and
+ * the prefix that the sequence belongs to. Otherwise returns null.
+ */
+export function numberInKey(
+  key: string,
+  level: number,
+): { readonly prefix: string; readonly number: number } | null {
+  const [, order = '', journal, object, entry] = ENTRY.exec(key) ?? [];
+  if (entry !== undefined)
+    return isName('journal', journal ?? object ?? '') ? { prefix: order, number: Number(entry) } : null;
+  const [, prefix = '', queue = '', priority, place] = QUEUE_POSITION.exec(key) ?? [];
+  const isKnown = place !== undefined && (priority === undefined || level >= JOBS_LEVEL);
+  return isKnown && isName('queue', queue) ? { prefix, number: Number(place) } : null;
+}
+
+/** Whether this is a valid journal or queue name. Keys written by hand may contain any name. */
+function isName(what: 'journal' | 'queue', name: string): boolean {
+  try {
+    checkName(what, name);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
+export function checkJournalName(name: string): void {
+  checkName('journal', name);
+}
+
+/** The name that was validated last. The next entry is usually for the same journal. */
+let checked = '';
+
+/** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
+export function checkName(what: 'journal' | 'queue', name: string): void {
+  if (what === 'journal' && name !== '' && name === checked) return;
+  const bad = (why: string): KvdError => new KvdError('KVD_BAD_REQUEST', `the name of a ${what} ${why}`);
+  if (typeof name !== 'string' || name === '') throw bad('is text with at least one character');
+  // With a slash, the keys of one journal could fall among those of another.
+  const own = what === 'journal' && name.startsWith(OBJECT) ? name.slice(OBJECT.length) : name;
+  if (own === '' || /[/\p{Cc}]/u.test(own) || !name.isWellFormed())
+    throw bad('has no slash and no control characters');
+  if (Buffer.byteLength(name) > JOURNAL_NAME_BYTES_MAX)
+    throw new KvdError('KVD_TOO_LARGE', `the name of a ${what} has at most ${JOURNAL_NAME_BYTES_MAX} bytes`);
+  if (what === 'journal') checked = name;
+}

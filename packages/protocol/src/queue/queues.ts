@@ -1,0 +1,94 @@
+/** The key layout and records of a job queue (JOBS.md, "Keys"). Jobs are stored as ordinary keys. */
+import { checkName, journalDigits } from '../journal/journals.js';
+import { JOB_DELAY_MS_MAX } from '../limits.js';
+
+/** A job as it is stored. */
+export interface JobRecord {
+  readonly data: unknown;
+  /** The maximum number of attempts before the job is marked as failed. */
+  readonly attempts: number;
+  /** The delay in ms before the second attempt. */
+  readonly backoffMs: number;
+  /** The timeout of one attempt, in ms. */
+  readonly attemptTimeoutMs?: number;
+  /** How long the job and its id are retained after it has finished. */
+  readonly keepMs?: number;
+  /** Missing below JOBS_LEVEL. */
+  readonly addedMs?: number;
+}
+
+/** The value of the key `crashes/ID`: what is known about the attempts of a job that ended with the loss of its worker. */
+export interface CrashRecord {
+  /** How many such attempts there were. */
+  readonly count: number;
+  /** How many of them do not count against `attempts`, because other jobs were running on the same worker. */
+  readonly excused: number;
+  /** The number of the attempt that has to run alone on its worker. 0: none. */
+  readonly isolatedAttempt: number;
+}
+
+/** Why a schedule did not add its latest job. These words are stored, so they never change. */
+export type SkipReason = 'quota-exceeded' | 'data-too-large' | 'too-many-queues';
+
+/** Whether a job could have been added with these options. A record that was written by hand may contain anything. */
+export function hasValidOptions({
+  attempts,
+  backoffMs,
+  attemptTimeoutMs = 0,
+  keepMs = 0,
+}: Partial<JobRecord>): boolean {
+  const isDuration = (ms = -1): boolean => Number.isInteger(ms) && ms >= 0 && ms <= JOB_DELAY_MS_MAX;
+  return (
+    Number.isSafeInteger(attempts) && [backoffMs, attemptTimeoutMs, keepMs].every((ms) => isDuration(ms))
+  );
+}
+
+/** A rate limit: at most `jobs` jobs start in `perMs`, across all workers. */
+export interface QueueLimit {
+  readonly jobs: number;
+  readonly perMs: number;
+}
+
+/** `next` of the page for a worker whose key is gone. */
+export const WORKER_GONE = 'gone';
+
+/** Priorities range from the negative of this value to this value. */
+export const JOB_PRIORITY_MAX = 999_999;
+
+/**
+ * Returns the prefix of the queue's keys.
+ * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the name is not a valid queue name
+ */
+export function queuePrefix(name: string): string {
+  checkName('queue', name);
+  return `kvd/queue/${name}/`;
+}
+
+/** Orders the jobs of a queue: a higher priority comes first, then the lower number. */
+export function jobOrder(number: number, priority = 0): string {
+  const digits = journalDigits(number);
+  if (priority === 0) return digits;
+  const rank = String(priority > 0 ? JOB_PRIORITY_MAX - priority : -priority).padStart(6, '0');
+  return `${priority > 0 ? '+' : ':'}${rank}-${digits}`;
+}
+
+/**
+ * The key that holds a job's position in the queue, relative to the queue's prefix. `dueMs` 0: the job may start
+ * immediately.
+ */
+export function jobPositionKey(order: string, dueMs: number): string {
+  return dueMs === 0 ? `ready/${order}` : `later/${journalDigits(dueMs)}-${order}`;
+}
+
+/**
+ * The prefix of a job's steps, relative to the queue's prefix. Slashes in the id are escaped, so that no job's prefix
+ * contains another job's steps.
+ */
+export function stepsPrefix(id: string): string {
+  return `step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
+}
+
+/** The key of a step, relative to the queue's prefix. */
+export function stepKey(id: string, number: number): string {
+  return stepsPrefix(id) + String(number).padStart(5, '0');
+}

@@ -1,0 +1,160 @@
+/**
+ * Validates schedules and computes their next run. The leader's result is authoritative, because runtimes support
+ * different time zones.
+ */
+import { CronDate } from 'croner';
+import { nextLocalTime } from '../cron/calendar.js';
+import { parseCron, quoted } from '../cron/expression.js';
+import { nextInstant } from '../cron/next-run.js';
+import { findTimeZone, isAmbiguousTimeZone, type TimeZone, timeZoneAdvice } from '../cron/time-zone.js';
+import { KvdError } from '../errors.js';
+import {
+  ifString,
+  ifNonNegativeInteger,
+  joinJsonMembers,
+  jsonDepth,
+  jsonMembers,
+} from '../json/json-scan.js';
+import { JOB_DELAY_MS_MAX } from '../limits.js';
+
+/** A cron expression, read as Vixie cron reads it. `timeZone` is an IANA name such as Europe/Berlin. Default: UTC. */
+export interface CronLine {
+  readonly cron: string;
+  readonly timeZone?: string | undefined;
+}
+
+/** When a schedule adds a job: by a cron expression, or at a fixed interval. */
+export type Timetable = CronLine | { readonly everyMs: number };
+
+/**
+ * The next run of a cron schedule. `never`: the expression is invalid or matches no later time, so the schedule ends.
+ * `unknown-time-zone`: this runtime does not know the zone. Another replica may know it, so the schedule must not end.
+ */
+export type NextRun =
+  | { readonly kind: 'at'; readonly atMs: number }
+  | { readonly kind: 'never' }
+  | { readonly kind: 'unknown-time-zone' };
+
+/** Computes the first run after `afterMs`, in ms since 1970. Never throws. */
+export type NextTime = (line: CronLine, afterMs: number) => NextRun;
+
+const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
+
+export const nextTime: NextTime = ({ cron, timeZone }, afterMs) => {
+  const expression = parseCron(cron);
+  if (expression.kind === 'invalid') return { kind: 'never' };
+  const zone = findTimeZone(timeZone);
+  if (zone === null) return { kind: 'unknown-time-zone' };
+  const atMs =
+    expression.kind === 'date'
+      ? instantOfDate(cron, zone)
+      : nextInstant(expression.fields, zone, Math.floor(afterMs / 1000)) * 1000;
+  return Number.isFinite(atMs) && atMs > afterMs ? { kind: 'at', atMs } : { kind: 'never' };
+};
+
+/** In ms since 1970. NaN: the text is not a date. */
+function instantOfDate(text: string, zone: TimeZone): number {
+  try {
+    return new CronDate(text, zone.name).getTime();
+  } catch {
+    return Number.NaN;
+  }
+}
+
+/**
+ * Validates a timetable, and returns its fields in a fixed order.
+ * @throws KvdError KVD_BAD_REQUEST: it would add no job after `nowMs`
+ */
+export function checkTimetable(given: Timetable, nowMs: number): Timetable {
+  const { cron, timeZone, everyMs, ...others }: Partial<CronLine & { readonly everyMs: number }> =
+    given ?? {};
+  const forms = "a schedule has either { cron, timeZone }, as in { cron: '0 7 * * *' }, or { everyMs }";
+  if (typeof given !== 'object') throw bad(forms);
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined) throw bad(`unknown option ${quoted(unknown)}: ${forms}`);
+  if (typeof cron === 'string' && everyMs === undefined) {
+    checkCronLine({ cron, timeZone }, nowMs);
+    return { cron, timeZone };
+  }
+  if (everyMs === undefined || (cron ?? timeZone) !== undefined) throw bad(forms);
+  if (Number.isInteger(everyMs) && everyMs > 0 && everyMs <= JOB_DELAY_MS_MAX) return { everyMs };
+  throw bad(`everyMs: ${everyMs} is not a whole number from 1 to ${JOB_DELAY_MS_MAX}`);
+}
+
+function checkCronLine(line: CronLine, nowMs: number): void {
+  const { cron } = line;
+  const timeZone = line.timeZone ?? '';
+  if (typeof timeZone !== 'string') throw bad(`timeZone must be a string: ${timeZoneAdvice('')}`);
+  const zone = findTimeZone(timeZone);
+  if (zone === null) throw bad(`unknown time zone ${quoted(timeZone)}: ${timeZoneAdvice(timeZone)}`);
+  if (nextTime(line, nowMs).kind !== 'at')
+    throw bad(`invalid cron expression ${quoted(cron)}: ${whyNoRun(cron, zone, nowMs)}`);
+}
+
+function whyNoRun(cron: string, zone: TimeZone, nowMs: number): string {
+  const expression = parseCron(cron);
+  switch (expression.kind) {
+    case 'invalid':
+      return expression.reason;
+    case 'date':
+      return Number.isNaN(instantOfDate(cron, zone)) || !/\d{4}/.test(cron)
+        ? "with a colon it must be a valid date and time, as in '2040-01-31T07:00:00'; every day at 07:30 is '30 7 * * *'"
+        : 'that time is in the past';
+    case 'fields': {
+      const now = Math.floor(nowMs / 1000);
+      if (nextLocalTime(expression.fields, now + 1 + zone.offsetAt(now)) !== Infinity)
+        return `it matches only times that daylight saving skips in ${zone.name}`;
+      return nextLocalTime(expression.fields, 0) === Infinity
+        ? 'it never matches a date'
+        : 'it matches only dates in the past';
+    }
+  }
+}
+
+/**
+ * Rejects an ambiguous abbreviation, unless the schedule is already stored with it: an application that declares its
+ * schedules at every start must still be able to start. `stored` is the value of the schedule's key, if it has one.
+ *
+ * @throws KvdError KVD_BAD_REQUEST
+ */
+export function checkUnambiguousZone(timetable: Timetable, stored: string | undefined): void {
+  const { timeZone } = timetable as Partial<CronLine>;
+  if (!timeZone || !isAmbiguousTimeZone(timeZone) || storedField(stored, 'timeZone') === timeZone) return;
+  throw bad(`ambiguous time zone abbreviation ${quoted(timeZone)}: ${timeZoneAdvice(timeZone)}`);
+}
+
+/** Whether a leader has found no further run for the schedule with this stored value. */
+export function hasScheduleEnded(stored: string): boolean {
+  return storedField(stored, 'nextMs') === null;
+}
+
+function storedField(stored: string | undefined, name: string): unknown {
+  try {
+    return (JSON.parse(stored ?? '{}') as Readonly<Record<string, unknown>>)[name];
+  } catch {
+    return undefined;
+  }
+}
+
+/** The id of the job that a schedule adds for a time. */
+export function scheduledJobId(schedule: string, atMs: number): string {
+  return `${schedule}@${new Date(atMs).toJSON()}`;
+}
+
+/**
+ * The JSON form of a schedule, in one line. `record` and `data` are the values of its keys. What is not valid JSON in them,
+ * because it was written by hand, is left out.
+ */
+export function scheduleJson(id: string, record: string, data = 'null'): string {
+  const members = jsonMembers(record);
+  const fields = {
+    id: JSON.stringify(id),
+    cron: ifString(members.get('cron')),
+    timeZone: ifString(members.get('timeZone')),
+    everyMs: ifNonNegativeInteger(members.get('everyMs')),
+    nextMs: ifNonNegativeInteger(members.get('nextMs')) ?? 'null',
+    skipped: ifString(members.get('skipped')),
+    data: jsonDepth(data) === null ? undefined : data.trim(),
+  };
+  return joinJsonMembers(Object.entries(fields)).replace(/[\r\n]+/g, ' ');
+}

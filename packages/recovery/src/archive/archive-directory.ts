@@ -1,0 +1,249 @@
+/**
+ * The directory layout of an archive. Every file except `progress.json` is written once under a temporary name, synced,
+ * and then renamed. So other programs can copy the directory at any time.
+ *
+ *     archive.json                 the cluster id, and a unique name for this archive
+ *     base-SLOT.backup             base backup: the state after this slot (backup-format.ts)
+ *     log-FIRST-LAST.part          log segment: the values chosen in these slots (log-format.ts)
+ *     progress.json                the time up to which the archive is complete; rewritten often, and optional
+ *     lock/                        held by the writing process
+ */
+import { randomBytes } from 'node:crypto';
+import { createReadStream } from 'node:fs';
+import {
+  type FileHandle,
+  mkdir,
+  open,
+  readdir,
+  readFile,
+  rename,
+  rm,
+  stat,
+  writeFile,
+} from 'node:fs/promises';
+import { join } from 'node:path';
+import type { ClusterId, Slot } from '@kvd/paxos';
+import { ArchiveError, CAN_SYNC_DIRECTORIES } from '@kvd/storage';
+
+const FORMAT = 1;
+const IDENTITY = 'archive.json';
+const PROGRESS = 'progress.json';
+const UNFINISHED = '.unfinished';
+const DIGITS = 16;
+const BASE = /^base-(\d{16})\.backup$/;
+const SEGMENT = /^log-(\d{16})-(\d{16})\.part$/;
+/** Only the owner may read the archive, because it holds all of the cluster's data. */
+const OWNER_ONLY = { file: 0o600, folder: 0o700 };
+
+export interface BaseBackupName {
+  readonly name: string;
+  readonly slot: Slot;
+}
+
+export interface SegmentName {
+  readonly name: string;
+  readonly first: Slot;
+  readonly last: Slot;
+}
+
+/** The progress of `archive run` when it last wrote `progress.json`. */
+export interface ArchiveProgress {
+  /** Everything chosen up to this time is in the archive, or will be within seconds. */
+  readonly completeMs: number;
+  readonly revision: number;
+  readonly slot: Slot;
+}
+
+export const baseName = (slot: Slot): string => `base-${padded(slot)}.backup`;
+export const segmentName = (first: Slot, last: Slot): string => `log-${padded(first)}-${padded(last)}.part`;
+
+export class ArchiveDirectory {
+  constructor(readonly path: string) {}
+
+  /**
+   * The cluster that the archive belongs to; null if the directory is empty or new.
+   * @throws ArchiveError no-archive, newer-format
+   */
+  async clusterId(): Promise<ClusterId | null> {
+    const text = await this.#identity();
+    if (text === null) {
+      const names = await readdir(this.path).catch(ifMissing([]));
+      if (names.some((name) => name !== 'lock' && name !== 'lost+found' && !name.endsWith(UNFINISHED)))
+        throw new ArchiveError('no-archive', `${this.path} holds something, and no archive`);
+      return null;
+    }
+    const { format, clusterId } = objectIn(text);
+    if (typeof format !== 'number' || typeof clusterId !== 'string')
+      throw new ArchiveError('damaged', `${join(this.path, IDENTITY)} is damaged`);
+    if (format !== FORMAT)
+      throw new ArchiveError(
+        'newer-format',
+        `a newer version of kvd wrote ${this.path}: it has format ${format}`,
+      );
+    return clusterId;
+  }
+
+  async found(clusterId: ClusterId): Promise<void> {
+    const identity = { format: FORMAT, clusterId, name: randomBytes(16).toString('hex') };
+    await this.write(IDENTITY, [Buffer.from(`${JSON.stringify(identity)}\n`)]);
+  }
+
+  /** The name under which the replicas keep an archive spool of their log for this archive. */
+  async name(): Promise<string> {
+    const { name, clusterId } = objectIn((await this.#identity()) ?? '');
+    return String(name ?? clusterId);
+  }
+
+  #identity(): Promise<string | null> {
+    return readFile(join(this.path, IDENTITY), 'utf8').catch(ifMissing(null));
+  }
+
+  /** Base backups and log segments, each in ascending order. */
+  async list(): Promise<{
+    readonly bases: readonly BaseBackupName[];
+    readonly parts: readonly SegmentName[];
+  }> {
+    const bases: BaseBackupName[] = [];
+    const parts: SegmentName[] = [];
+    for (const name of (await readdir(this.path)).sort()) {
+      const base = BASE.exec(name);
+      const part = SEGMENT.exec(name);
+      if (base !== null) bases.push({ name, slot: Number(base[1]) });
+      if (part !== null) parts.push({ name, first: Number(part[1]), last: Number(part[2]) });
+    }
+    return { bases, parts };
+  }
+
+  async size(name: string): Promise<number> {
+    return (await stat(join(this.path, name))).size;
+  }
+
+  /** Reads a file in chunks. */
+  async *read(name: string): AsyncGenerator<Buffer> {
+    yield* createReadStream(join(this.path, name), { highWaterMark: 1024 * 1024 });
+  }
+
+  /** The last bytes of a file. */
+  async tail(name: string, length: number): Promise<Buffer> {
+    const file = await open(join(this.path, name), 'r');
+    try {
+      const { size } = await file.stat();
+      const bytes = Buffer.alloc(Math.min(length, size));
+      await file.read(bytes, 0, bytes.length, size - bytes.length);
+      return bytes;
+    } finally {
+      await file.close();
+    }
+  }
+
+  async write(name: string, pieces: readonly Uint8Array[]): Promise<void> {
+    const file = await this.begin(name);
+    try {
+      for (const piece of pieces) await file.write(piece);
+      await file.commit();
+    } catch (error) {
+      await file.drop();
+      throw error;
+    }
+  }
+
+  /** Starts writing a file that appears atomically, once it is complete. */
+  async begin(name: string): Promise<PendingArchiveFile> {
+    const unfinished = join(this.path, `${name}${UNFINISHED}`);
+    await rm(unfinished, { force: true });
+    return new PendingArchiveFile(this.path, unfinished, name, await open(unfinished, 'wx', OWNER_ONLY.file));
+  }
+
+  async remove(names: readonly string[]): Promise<void> {
+    for (const name of names) await rm(join(this.path, name), { force: true });
+    await syncArchiveDirectory(this.path);
+  }
+
+  /** Removes the unfinished files that a killed process left behind. The caller must hold the lock. */
+  async tidy(): Promise<void> {
+    for (const name of await readdir(this.path))
+      if (name.endsWith(UNFINISHED)) await rm(join(this.path, name), { force: true });
+  }
+
+  async create(): Promise<void> {
+    await mkdir(this.path, { recursive: true, mode: OWNER_ONLY.folder });
+  }
+
+  async progress(): Promise<ArchiveProgress | null> {
+    const text = await readFile(join(this.path, PROGRESS), 'utf8').catch(ifMissing(null));
+    if (text === null) return null;
+    const { completeMs, revision, slot } = objectIn(text);
+    const isWhole = [completeMs, revision, slot].every((each) => typeof each === 'number');
+    return isWhole ? ({ completeMs, revision, slot } as ArchiveProgress) : null;
+  }
+
+  /** Writes the file without a sync: after a power failure, the log segments themselves show the archive's progress. */
+  async noteProgress(progress: ArchiveProgress): Promise<void> {
+    const path = join(this.path, PROGRESS);
+    await writeFile(`${path}${UNFINISHED}`, `${JSON.stringify(progress)}\n`, { mode: OWNER_ONLY.file });
+    await rename(`${path}${UNFINISHED}`, path);
+  }
+}
+
+/** A file that is being written under a temporary name. */
+export class PendingArchiveFile {
+  constructor(
+    private readonly folder: string,
+    private readonly unfinished: string,
+    private readonly name: string,
+    private readonly file: FileHandle,
+  ) {}
+
+  async write(bytes: Uint8Array): Promise<void> {
+    for (let at = 0; at < bytes.length; ) at += (await this.file.write(bytes, at)).bytesWritten;
+  }
+
+  /** @param name the final name, if it differs from the one that the file was started with */
+  async commit(name = this.name): Promise<void> {
+    await this.file.sync();
+    await this.file.close();
+    await rename(this.unfinished, join(this.folder, name));
+    await syncArchiveDirectory(this.folder);
+  }
+
+  async drop(): Promise<void> {
+    // After a failed commit it is closed already.
+    await this.file.close().catch(() => undefined);
+    await rm(this.unfinished, { force: true });
+  }
+}
+
+async function syncArchiveDirectory(path: string): Promise<void> {
+  if (!CAN_SYNC_DIRECTORIES) return;
+  const folder = await open(path, 'r');
+  try {
+    await folder.sync();
+  } finally {
+    await folder.close();
+  }
+}
+
+function padded(slot: Slot): string {
+  return String(slot).padStart(DIGITS, '0');
+}
+
+function objectIn(text: string): Readonly<Record<string, unknown>> {
+  try {
+    const value: unknown = JSON.parse(text);
+    return typeof value === 'object' && value !== null ? { ...value } : {};
+  } catch {
+    return {};
+  }
+}
+
+/** True for a "file not found" error (ENOENT). */
+export function isMissing(error: unknown): boolean {
+  return error instanceof Error && 'code' in error && error.code === 'ENOENT';
+}
+
+function ifMissing<T>(value: T): (error: unknown) => T {
+  return (error) => {
+    if (isMissing(error)) return value;
+    throw error;
+  };
+}

@@ -1,0 +1,200 @@
+/**
+ * The binary format of the chosen log, as replicas stream it (GET /v1/log) and as archives store it:
+ *
+ *     magic (8): "kvd log\n"
+ *     block, block, … (blocks.ts); the bodies are MessagePack, except that of the end:
+ *
+ *     kind 1   origin: the replica that sends what follows. Comes first, and again wherever another replica took over
+ *     kind 2   entry: a slot and its value, in order and without gaps
+ *     kind 3   state: the replica's revision and state hash after the last slot, which a replay is verified against
+ *     kind 4   complete, only in streams: everything that was chosen this many ms ago has been sent
+ *     kind 5   end, only in files: last slot (8) | time of the latest batch (8) | time up to which it is complete (8) |
+ *              revision after the last slot, 0 if unknown (8) | SHA-256 of everything before the end (32)
+ */
+import type { ClusterId, ReplicaId, Slot, Value } from '@kvd/paxos';
+import {
+  type Codec,
+  decodeAs,
+  encodeAs,
+  identifier,
+  KvdError,
+  record,
+  REPLICA_ID_MAX,
+  type Revision,
+  str,
+  uint,
+} from '@kvd/protocol';
+import { decodeBatch, valueBytesHint, valueCodec } from '@kvd/replica';
+import {
+  ArchiveError,
+  type Block,
+  BLOCK_HEADER_BYTES,
+  type BlockFile,
+  blockOf,
+  BlockReader,
+  endBodyOf,
+  readU53,
+  SHA256_BYTES,
+  U53_BYTES,
+} from '@kvd/storage';
+import type { ClockStamp } from '@kvd/state';
+
+export const LOG_MAGIC = Buffer.from('kvd log\n');
+export const LOG_FILE: BlockFile = {
+  magic: LOG_MAGIC,
+  foreign: () => new ArchiveError('no-archive', 'this is not a log of kvd'),
+  damaged: damagedLog,
+};
+const LOG_FORMAT = 1;
+
+const TEXT_BYTES_MAX = 64;
+
+const END_NUMBERS = 4;
+const END_BODY_BYTES = END_NUMBERS * U53_BYTES + SHA256_BYTES;
+/** The length of the last block of a file. */
+export const END_BYTES = BLOCK_HEADER_BYTES + END_BODY_BYTES;
+
+/** The replica that sends the log. */
+interface LogOrigin {
+  readonly clusterId: ClusterId;
+  readonly replicaId: ReplicaId;
+  /** The version of kvd that produced the replica's state. */
+  readonly version: string;
+  /** The first slot that follows. */
+  readonly firstSlot: Slot;
+}
+
+export interface StateCheckpoint {
+  readonly slot: Slot;
+  readonly revision: Revision;
+  readonly stateHash: string;
+}
+
+export interface LogEnd {
+  readonly lastSlot: Slot;
+  readonly latestMs: number;
+  readonly completeMs: number;
+  readonly revision: Revision;
+  readonly sha256: Buffer;
+}
+
+export type LogItem =
+  | ({ readonly type: 'origin' } & LogOrigin)
+  | { readonly type: 'entry'; readonly slot: Slot; readonly value: Value }
+  | ({ readonly type: 'state' } & StateCheckpoint)
+  | { readonly type: 'complete'; readonly agoMs: number }
+  | ({ readonly type: 'end' } & LogEnd);
+
+interface Origin extends LogOrigin {
+  readonly format: number;
+}
+
+const ORIGIN: Codec<Origin> = record('origin of the log', {
+  format: uint('format'),
+  clusterId: identifier('cluster id'),
+  replicaId: uint('replica id', REPLICA_ID_MAX),
+  version: str('version', TEXT_BYTES_MAX),
+  firstSlot: uint('first slot'),
+});
+const ENTRY = record<{ slot: Slot; value: Value }>('entry', { slot: uint('slot'), value: valueCodec });
+const STATE: Codec<StateCheckpoint> = record('state', {
+  slot: uint('slot'),
+  revision: uint('revision'),
+  stateHash: str('state hash', TEXT_BYTES_MAX),
+});
+const COMPLETE = record<{ agoMs: number }>('complete', { agoMs: uint('ms') });
+
+const KIND = { origin: 1, entry: 2, state: 3, complete: 4, end: 5 } as const;
+
+export function encodeLogItem(item: LogItem): Buffer {
+  switch (item.type) {
+    case 'origin':
+      return blockOf(KIND.origin, encodeAs(ORIGIN, { ...item, format: LOG_FORMAT }));
+    case 'entry':
+      return blockOf(KIND.entry, encodeAs(ENTRY, item, valueBytesHint(item.value)));
+    case 'state':
+      return blockOf(KIND.state, encodeAs(STATE, item));
+    case 'complete':
+      return blockOf(KIND.complete, encodeAs(COMPLETE, item));
+    case 'end':
+      return blockOf(
+        KIND.end,
+        endBodyOf([item.lastSlot, item.latestMs, item.completeMs, item.revision], item.sha256),
+      );
+  }
+}
+
+/** An item, and its bytes in the log. */
+export interface DecodedLogItem {
+  readonly item: LogItem;
+  readonly bytes: Buffer;
+}
+
+/** A streaming decoder that splits a log into items. */
+export class LogDecoder {
+  readonly #blocks = new BlockReader(LOG_FILE);
+
+  /** True if the input so far ends in the middle of the magic or of an item. */
+  get isInside(): boolean {
+    return !this.#blocks.hasMagic || this.#blocks.pendingBytes > 0;
+  }
+
+  /** @throws ArchiveError damaged, newer-format, or no-archive if the input is not a log */
+  *push(bytes: Buffer): Generator<DecodedLogItem> {
+    for (const block of this.#blocks.push(bytes)) yield { item: decodeLogItem(block), bytes: block.bytes };
+  }
+}
+
+/** @throws ArchiveError damaged, newer-format */
+export function decodeLogItem({ kind, body }: Block): LogItem {
+  try {
+    switch (kind) {
+      case KIND.origin:
+        return { type: 'origin', ...originOf(body) };
+      case KIND.entry:
+        return { type: 'entry', ...decodeAs(ENTRY, body, 'entry') };
+      case KIND.state:
+        return { type: 'state', ...decodeAs(STATE, body, 'state') };
+      case KIND.complete:
+        return { type: 'complete', ...decodeAs(COMPLETE, body, 'complete') };
+      case KIND.end:
+        return { type: 'end', ...endOf(body) };
+    }
+  } catch (error) {
+    // The checksum was valid, so this is not corruption.
+    if (error instanceof KvdError) throw newer(error.message);
+    throw error;
+  }
+  throw newer(`a block of kind ${kind}`);
+}
+
+/** When the leader proposed the value. Undefined if the value is not a batch. */
+export function stampOf(value: Value): ClockStamp | undefined {
+  return value.type === 'batch' ? decodeBatch(value.bytes) : undefined;
+}
+
+function originOf(body: Buffer): LogOrigin {
+  const { format, ...origin } = decodeAs(ORIGIN, body, 'origin');
+  if (format !== LOG_FORMAT) throw newer(`format ${format}`);
+  return origin;
+}
+
+function endOf(body: Buffer): LogEnd {
+  if (body.length !== END_BODY_BYTES) throw damagedLog('its end has a wrong length');
+  const number = (i: number): number => readU53(body, i * U53_BYTES);
+  return {
+    lastSlot: number(0),
+    latestMs: number(1),
+    completeMs: number(2),
+    revision: number(3),
+    sha256: body.subarray(END_NUMBERS * U53_BYTES),
+  };
+}
+
+export function damagedLog(message: string): ArchiveError {
+  return new ArchiveError('damaged', message);
+}
+
+function newer(what: string): ArchiveError {
+  return new ArchiveError('newer-format', `a newer version of kvd wrote it: it has ${what}`);
+}

@@ -1,0 +1,100 @@
+/** Resolves a recovery target time to the last slot as of that time. */
+import type { Slot } from '@kvd/paxos';
+import { type ClockStamp, searchByTime, timeText } from '@kvd/state';
+import { ArchiveError } from '@kvd/storage';
+import type { ArchiveDirectory } from './archive-directory.js';
+import { stampOf } from './log-format.js';
+import { readSegment } from './segments.js';
+import { notInArchive, type ArchiveSegment, type RecoveryWindow } from './timeline.js';
+
+/** The timestamps of a batch, with its slot. */
+interface SlotStamp extends ClockStamp {
+  readonly slot: Slot;
+}
+
+/** The result of looking up a time in the archived log. */
+interface SlotsAt {
+  /** The last slot as of that time. If that is ambiguous, all candidates in ascending order. */
+  readonly slots: readonly Slot[];
+  /** True if the time may also lie before the start of the archive. */
+  readonly mayBeOlder: boolean;
+  /** When a batch was proposed. */
+  readonly timeOf: (stamp: ClockStamp) => number;
+}
+
+/** @throws ArchiveError out-of-range, damaged */
+export async function slotsAt(
+  folder: ArchiveDirectory,
+  stretches: readonly RecoveryWindow[],
+  atMs: number,
+): Promise<SlotsAt> {
+  const parts = stretches.flatMap((stretch) => stretch.parts);
+  /** The batches of a segment, excluding those that the previous segment also contains. */
+  async function* batches(at: number): AsyncGenerator<SlotStamp> {
+    const { last = 0 } = parts[at - 1] ?? {};
+    for await (const item of readSegment(folder, parts[at] as ArchiveSegment)) {
+      const stamp = item.type === 'entry' && item.slot > last && stampOf(item.value);
+      if (stamp) yield { slot: item.slot, clusterMs: stamp.clusterMs, wallMs: stamp.wallMs };
+    }
+  }
+  /** Unreadable slots. They matter only if the recovery target may be among them. */
+  const damages: { readonly after: Slot; readonly end: Slot; readonly error: ArchiveError }[] = [];
+  const { stamps, timesMs, found } = await searchByTime<SlotStamp>(
+    {
+      count: parts.length,
+      first: async (part) => {
+        try {
+          for await (const stamp of batches(part)) return stamp;
+        } catch (error) {
+          ifDamaged(error);
+        }
+        return undefined;
+      },
+      all: async (part) => {
+        const all: SlotStamp[] = [];
+        const { completeMs, last: end } = parts[part] as ArchiveSegment;
+        try {
+          for await (const stamp of batches(part)) {
+            // Timestamps advance once per tick, so many batches share one.
+            if (all.at(-1)?.wallMs === stamp.wallMs) all.pop();
+            all.push(stamp);
+          }
+        } catch (error) {
+          damages.push({
+            after: all.at(-1)?.slot ?? parts[part - 1]?.last ?? 0,
+            end,
+            error: ifDamaged(error),
+          });
+        }
+        const last = all.at(-1);
+        return { stamps: all, other: last && completeMs > 0 ? { ...last, wallMs: completeMs } : undefined };
+      },
+    },
+    undefined,
+    atMs,
+  );
+  const timeOf = ({ clusterMs, wallMs }: ClockStamp): number => {
+    const index = stamps.findIndex((stamp) => stamp.clusterMs === clusterMs && stamp.wallMs === wallMs);
+    return timesMs[index] ?? wallMs;
+  };
+  const first = stretches[0]?.bases[0];
+  const slots = found.flatMap((index) => {
+    const nextSlot = stamps[index + 1]?.slot ?? Number.POSITIVE_INFINITY;
+    // The last change before the target time may be older than the archive.
+    const isCoveredByBase = first !== undefined && first.wallMs <= atMs && first.slot < nextSlot;
+    const slot = Math.max(stamps[index]?.slot ?? 0, isCoveredByBase ? first.slot : 0);
+    const stretch = stretches.findLast(({ bases }) => (bases[0]?.slot ?? 0) <= slot);
+    const { lastSlot = 0, completeMs = 0 } = stretch ?? {};
+    if (slot > lastSlot || (nextSlot > lastSlot && atMs > completeMs)) return [];
+    const damage = damages.find(({ after, end }) => slot < end && after + 1 < nextSlot);
+    if (damage !== undefined) throw damage.error;
+    return [slot];
+  });
+  if (slots.length === 0) throw notInArchive(stretches, timeText(atMs));
+  return { slots, mayBeOlder: slots.length < found.length, timeOf };
+}
+
+function ifDamaged(error: unknown): ArchiveError {
+  if (error instanceof ArchiveError) return error;
+  throw error;
+}

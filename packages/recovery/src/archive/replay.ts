@@ -1,0 +1,245 @@
+/**
+ * Point-in-time recovery: installs a base backup and replays the archived log up to the recovery target. The state is
+ * verified against the replicas' state hashes wherever the log records one. If there is none at the target itself, the
+ * replay continues in memory to the next one, and those extra changes are then discarded.
+ */
+import type { Slot } from '@kvd/paxos';
+import { ApplyError } from '@kvd/replica';
+import { ArchiveError, asPromise } from '@kvd/storage';
+import {
+  applyOffline,
+  BackgroundFlush,
+  type ClockStamp,
+  type Decoded,
+  decodeSlot,
+  DEFAULT_STATE_OPTIONS,
+  type KvState,
+  type StateHead,
+} from '@kvd/state';
+import { BackupDecoder } from '../backup/backup-decoder.js';
+import type { BackupHeader } from '../backup/backup-format.js';
+import { type BackupBytes, type BackupProgress, snapshotIn } from '../backup/backup-source.js';
+import { createState } from '../recover/copies.js';
+import { type ArchiveDirectory, isMissing, type SegmentName } from './archive-directory.js';
+import { type LogItem, stampOf, type StateCheckpoint } from './log-format.js';
+import { readSegment } from './segments.js';
+import type { RecoveryTarget, RestorePlan } from './timeline.js';
+
+const FLUSH_KEYS = 20_000;
+const FLUSH_BYTES = 32 * 1024 * 1024;
+/** Maximum number of log bytes replayed past the target, only for verification. */
+const BEYOND_BYTES_MAX = 32 * 1024 * 1024;
+
+/**
+ * More revisions than any slot creates. Commands are decoded twice only within this distance of the target revision.
+ */
+const NEAR_REVISIONS = 100_000;
+
+type Entry = Extract<LogItem, { type: 'entry' }>;
+
+export interface ArchiveReplayResult {
+  /** The caller closes it. */
+  readonly state: KvState;
+  /** The last slot after which the state was verified to match the replicas' state; 0 if none was compared. */
+  readonly comparedThrough: Slot;
+  /** Timestamps of the batch that created the state's revision. Undefined if that is older than the base backup. */
+  readonly changed: ClockStamp | undefined;
+}
+
+/**
+ * Builds the state in `scratch`, a new directory.
+ * @throws ArchiveError damaged, differs, out-of-range; BackupError: the base backup is damaged
+ */
+export async function replayArchive(
+  folder: ArchiveDirectory,
+  way: RestorePlan,
+  moment: RecoveryTarget,
+  scratch: string,
+  onProgress?: BackupProgress,
+): Promise<ArchiveReplayResult> {
+  const state = await createState(scratch, { ...DEFAULT_STATE_OPTIONS, keepsHistory: false });
+  try {
+    await installBase(state, folder.read(way.base.name), way.base.slot, onProgress);
+    const replay = new Replay(state, way, moment);
+    await replay.run(itemsAfter(folder, way));
+    return { state, comparedThrough: replay.comparedThrough, changed: replay.changed };
+  } catch (error) {
+    await asPromise<void>((done) => state.close(done));
+    throw error;
+  }
+}
+
+async function installBase(
+  state: KvState,
+  source: BackupBytes,
+  slot: Slot,
+  onProgress: BackupProgress | undefined,
+): Promise<void> {
+  // The backup's head is meant for a new cluster. To replay the log, the state needs the old cluster's compact revision
+  // and leader.
+  const headOf = ({ head, compactRevision, leader }: BackupHeader): StateHead => ({
+    ...head,
+    compactRevision,
+    leader,
+  });
+  const installer = state.createInstaller();
+  for await (const chunk of snapshotIn(source, new BackupDecoder(), headOf, onProgress))
+    await asPromise<void>((done) => installer.write(chunk, done));
+  await asPromise<void>((done) => installer.finish(slot, done));
+}
+
+async function* itemsAfter(
+  folder: ArchiveDirectory,
+  { base, stretch }: RestorePlan,
+): AsyncGenerator<LogItem> {
+  let { parts }: { parts: readonly SegmentName[] } = stretch;
+  let through = base.slot;
+  while (through < stretch.lastSlot) {
+    const segment = parts.find(({ first, last }) => first <= through + 1 && last > through);
+    if (segment === undefined)
+      throw new ArchiveError('damaged', `the log after slot ${through} was removed meanwhile`);
+    try {
+      for await (const item of readSegment(folder, segment)) {
+        if ((item.type === 'entry' || item.type === 'state') && item.slot <= base.slot) continue;
+        // A segment that was merged with others is read from where the previous one ended.
+        if (item.type === 'entry' && item.slot <= through) continue;
+        yield item;
+        if (item.type === 'entry') through = item.slot;
+      }
+    } catch (error) {
+      // `archive run` may have merged the segment with others.
+      if (!isMissing(error)) throw error;
+      ({ parts } = await folder.list());
+    }
+  }
+}
+
+class Replay {
+  comparedThrough: Slot = 0;
+  private changedBy: Entry | undefined;
+  /** The kvd version of the replica whose state hashes are compared. */
+  private version = '';
+  /** The entry that created the target revision. It may have to be applied only in part. */
+  private last: Entry | null = null;
+  private isThere = false;
+  private beyondBytes = 0;
+  private readonly flush: BackgroundFlush;
+
+  constructor(
+    private readonly state: KvState,
+    private readonly way: RestorePlan,
+    private readonly moment: RecoveryTarget,
+  ) {
+    this.flush = new BackgroundFlush(state);
+  }
+
+  get changed(): ClockStamp | undefined {
+    return this.changedBy && stampOf(this.changedBy.value);
+  }
+
+  async run(items: AsyncIterable<LogItem>): Promise<void> {
+    const { state, moment } = this;
+    let hasFailed = false;
+    for await (const item of items) {
+      if (item.type === 'origin') this.version = item.version;
+      else if (item.type === 'state') {
+        this.compare(item);
+        if (this.isThere) break;
+      } else if (item.type === 'entry') {
+        if (!this.isThere && this.isLater(item)) await this.arrive();
+        if (this.isThere) {
+          this.beyondBytes += item.value.type === 'batch' ? item.value.bytes.length : 0;
+          if (this.beyondBytes > BEYOND_BYTES_MAX) break;
+        }
+        hasFailed = !(await this.applyUnlessItFails(item));
+        if (hasFailed) break;
+      }
+    }
+    const { revision } = moment;
+    if (revision !== undefined && state.revision < revision)
+      throw new ArchiveError('out-of-range', `the archive ends at revision ${state.revision}`);
+    // Discard what was applied in memory but not flushed.
+    if (hasFailed || (state.appliedThrough > state.durableThrough && this.isThere))
+      await asPromise<void>((done) => state.reload(done));
+    if (this.last !== null) await applyOffline(state, this.last, revision);
+    await this.flush.end();
+  }
+
+  /**
+   * Returns false if applying fails on an entry past the target, which is replayed only to compare states.
+   * @throws ArchiveError apply-failed: the entry is needed to reach the target
+   */
+  private async applyUnlessItFails(entry: Entry): Promise<boolean> {
+    const { revision } = this.state;
+    try {
+      await this.apply(entry);
+      return true;
+    } catch (error) {
+      if (!(error instanceof ApplyError)) throw error;
+      if (this.isThere) return false;
+      throw new ArchiveError(
+        'apply-failed',
+        `${error.message}. Revision ${revision} is the last one before that slot: restore it with --revision ${revision}, or use a release without this bug`,
+      );
+    }
+  }
+
+  private async apply(entry: Entry): Promise<void> {
+    const { state, isThere } = this;
+    const { revision = Number.POSITIVE_INFINITY } = this.moment;
+    const { revision: before } = state;
+    const mayReach = !isThere && mayAdvanceBy(entry, revision - before);
+    if (mayReach) await this.flush.end();
+    await applyOffline(state, entry);
+    if (!isThere && state.revision > before) this.changedBy = entry;
+    if (mayReach && state.revision >= revision) {
+      this.last = entry;
+      this.isThere = true;
+    } else if (!isThere) await this.flush.onApplied(FLUSH_KEYS, FLUSH_BYTES);
+  }
+
+  /** True if the state has already reached the target before this entry. */
+  private isLater(entry: Entry): boolean {
+    const { revision = Number.POSITIVE_INFINITY, slot = Number.POSITIVE_INFINITY } = this.moment;
+    return entry.slot > slot || this.state.revision >= revision;
+  }
+
+  private async arrive(): Promise<void> {
+    this.isThere = true;
+    await this.flush.end();
+  }
+
+  private compare({ slot, revision, stateHash }: StateCheckpoint): void {
+    const { state, way, version } = this;
+    if (slot !== state.appliedThrough) return;
+    if (stateHash === state.stateHash && revision === state.revision) {
+      this.comparedThrough = slot;
+      return;
+    }
+    const made = version === way.base.version ? '' : `, and the base with ${way.base.version}`;
+    throw new ArchiveError(
+      'differs',
+      `after slot ${slot} the state is not what the replicas had. They ran kvd ${version}${made}: restore with that version`,
+    );
+  }
+}
+
+/** True if the entry may create this many revisions. Each command creates at most one, except for lease expiry. */
+function mayAdvanceBy({ value }: Entry, revisions: number): boolean {
+  if (value.type !== 'batch' || revisions > NEAR_REVISIONS) return false;
+  let most = 0;
+  for (const decoded of decodableCommands(value.bytes)) {
+    const isEnd = decoded.type === 'plain' && decoded.command.type === 'expire-leases';
+    most += isEnd ? decoded.command.leases.length : 1;
+  }
+  return most >= revisions;
+}
+
+/** Returns no commands if decoding throws. Applying the entry then reports that failure. */
+function decodableCommands(bytes: Uint8Array): readonly Decoded[] {
+  try {
+    return decodeSlot(bytes).commands;
+  } catch {
+    return [];
+  }
+}

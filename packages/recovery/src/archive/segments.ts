@@ -1,0 +1,132 @@
+/** Writes and reads the segments (`.part` files) of an archived log. */
+import { createHash } from 'node:crypto';
+import type { Slot } from '@kvd/paxos';
+import { ArchiveError, openBlock } from '@kvd/storage';
+import { type ArchiveDirectory, segmentName, type SegmentName } from './archive-directory.js';
+import {
+  damagedLog,
+  decodeLogItem,
+  encodeLogItem,
+  END_BYTES,
+  LOG_FILE,
+  LOG_MAGIC,
+  LogDecoder,
+  type LogEnd,
+  type LogItem,
+  type DecodedLogItem,
+  stampOf,
+} from './log-format.js';
+
+/** Buffers log items until there are enough for a segment file. */
+export class SegmentBuilder {
+  first: Slot = 0;
+  last: Slot = 0;
+  bytes = 0;
+  #pieces: Buffer[] = [];
+  #latestMs = 0;
+  #revision = 0;
+
+  /** @param origin the encoded origin of the items that follow */
+  constructor(private readonly origin: Buffer) {
+    this.#pieces.push(origin);
+  }
+
+  /** Returns a builder for the next segment. */
+  next(): SegmentBuilder {
+    return new SegmentBuilder(this.origin);
+  }
+
+  get isEmpty(): boolean {
+    return this.first === 0;
+  }
+
+  /** Slots must be added in order and without gaps. */
+  add({ item, bytes }: DecodedLogItem): void {
+    if (item.type === 'entry') {
+      if (this.isEmpty) this.first = item.slot;
+      this.last = item.slot;
+      this.#revision = 0;
+      this.#latestMs = Math.max(this.#latestMs, stampOf(item.value)?.wallMs ?? 0);
+    }
+    if (item.type === 'state') this.#revision = item.revision;
+    this.#pieces.push(bytes);
+    this.bytes += bytes.length;
+  }
+
+  /**
+   * Writes the segment file.
+   * @param completeMs everything chosen up to this time is in the archive
+   */
+  async write(folder: ArchiveDirectory, completeMs: number): Promise<SegmentName> {
+    const name = segmentName(this.first, this.last);
+    const content = Buffer.concat([LOG_MAGIC, ...this.#pieces]);
+    const end: LogEnd = {
+      lastSlot: this.last,
+      latestMs: this.#latestMs,
+      completeMs,
+      revision: this.#revision,
+      sha256: createHash('sha256').update(content).digest(),
+    };
+    await folder.write(name, [content, encodeLogItem({ type: 'end', ...end })]);
+    return { name, first: this.first, last: this.last };
+  }
+}
+
+/**
+ * Reads only the end block of a segment.
+ * @throws ArchiveError damaged
+ */
+export async function endOfSegment(folder: ArchiveDirectory, segment: SegmentName): Promise<LogEnd> {
+  const tail = await folder.tail(segment.name, END_BYTES);
+  try {
+    const item = tail.length === END_BYTES ? decodeLogItem(openBlock(tail, LOG_FILE)) : null;
+    if (item?.type === 'end' && item.lastSlot === segment.last) return item;
+  } catch (error) {
+    throw inFile(segment, error);
+  }
+  throw inFile(segment, damagedLog('its end is missing'));
+}
+
+export async function* readSegment(folder: ArchiveDirectory, segment: SegmentName): AsyncGenerator<LogItem> {
+  for await (const { item } of blocksOf(folder, segment)) yield item;
+}
+
+/**
+ * Yields the items of a segment. Its integrity is confirmed only once the last item has been yielded.
+ * @throws ArchiveError damaged, newer-format
+ */
+export async function* blocksOf(
+  folder: ArchiveDirectory,
+  segment: SegmentName,
+): AsyncGenerator<DecodedLogItem> {
+  const hash = createHash('sha256').update(LOG_MAGIC);
+  const decoder = new LogDecoder();
+  let next = segment.first;
+  let hasEnded = false;
+  try {
+    for await (const piece of folder.read(segment.name)) {
+      for (const { item, bytes } of decoder.push(piece)) {
+        if (hasEnded) throw damagedLog('it goes on after its end');
+        if (item.type === 'entry') {
+          if (item.slot !== next) throw damagedLog(`slot ${next} is missing`);
+          next += 1;
+        }
+        if (item.type === 'end') {
+          hasEnded = true;
+          if (next !== segment.last + 1 || !item.sha256.equals(hash.digest()))
+            throw damagedLog('its hash does not match');
+        } else hash.update(bytes);
+        yield { item, bytes };
+      }
+    }
+    if (!hasEnded || decoder.isInside) throw damagedLog('it is cut short');
+  } catch (error) {
+    throw inFile(segment, error);
+  }
+}
+
+/** Adds the name of the file to an error about its content. */
+function inFile({ name }: SegmentName, error: unknown): unknown {
+  if (!(error instanceof ArchiveError)) return error;
+  return new ArchiveError(error.kind === 'no-archive' ? 'damaged' : error.kind, `${name}: ${error.message}`);
+}

@@ -1,0 +1,141 @@
+/**
+ * Computes which points in time an archive can restore. A **recovery window** (`stretch`) is a contiguous run of the
+ * log together with the base backups in it: every point from its first base backup on can be restored. These are pure
+ * functions.
+ */
+import type { Slot } from '@kvd/paxos';
+import type { Revision } from '@kvd/protocol';
+import { ArchiveError } from '@kvd/storage';
+import { timeText } from '@kvd/state';
+import type { BaseBackupName, SegmentName, ArchiveProgress } from './archive-directory.js';
+
+export interface BaseBackup extends BaseBackupName {
+  readonly revision: Revision;
+  /** When it was taken. */
+  readonly wallMs: number;
+  /** The version of kvd that produced the state. */
+  readonly version: string;
+  readonly bytes: number;
+}
+
+export interface ArchiveSegment extends SegmentName {
+  readonly latestMs: number;
+  readonly completeMs: number;
+  readonly revision: Revision;
+  readonly bytes: number;
+}
+
+export interface RecoveryWindow {
+  /** Ascending, at least one. */
+  readonly bases: readonly BaseBackup[];
+  /** In ascending order, without gaps between them. */
+  readonly parts: readonly ArchiveSegment[];
+  readonly lastSlot: Slot;
+  /** The highest revision known to be in the window. */
+  readonly revision: Revision;
+  /** True if the window may contain higher revisions. */
+  readonly isOpen: boolean;
+  /** Everything chosen between the first base backup and this time is in the archive. */
+  readonly completeMs: number;
+}
+
+/** The recovery target: right after a revision or a slot. With neither field set, it is the latest point. */
+export interface RecoveryTarget {
+  readonly revision?: Revision | undefined;
+  readonly slot?: Slot | undefined;
+}
+
+/** Returns the recovery windows in ascending order. Segments without an earlier base backup are left out. */
+export function recoveryWindowsOf(
+  bases: readonly BaseBackup[],
+  parts: readonly ArchiveSegment[],
+  progress: ArchiveProgress | null = null,
+): RecoveryWindow[] {
+  const chains: { first: Slot; last: Slot; parts: ArchiveSegment[]; bases: BaseBackup[] }[] = [];
+  const ordered = [...parts].sort((a, b) => a.first - b.first || b.last - a.last);
+  for (const part of ordered) {
+    const chain = chains.at(-1);
+    // A merged segment may still coexist with the segments that it was built from.
+    if (chain !== undefined && part.last <= chain.last) continue;
+    // Segments may overlap if the second one came from a lagging replica.
+    if (chain !== undefined && part.first <= chain.last + 1) {
+      chain.parts.push(part);
+      chain.last = part.last;
+    } else chains.push({ first: part.first, last: part.last, parts: [part], bases: [] });
+  }
+  for (const base of [...bases].sort((a, b) => a.slot - b.slot)) {
+    const chain = chains.find(({ first, last }) => first <= base.slot + 1 && base.slot <= last);
+    if (chain !== undefined) chain.bases.push(base);
+    else chains.push({ first: base.slot + 1, last: base.slot, parts: [], bases: [base] });
+  }
+  return chains
+    .filter((chain) => chain.bases.length > 0)
+    .sort((a, b) => a.first - b.first)
+    .map((chain, i, { length }) => {
+      const all = [...chain.bases, ...chain.parts];
+      // No segment is written while the log is idle. `progress` then shows that the archive is up to date.
+      const isIdle = progress !== null && i === length - 1 && progress.slot <= chain.last;
+      return {
+        bases: chain.bases,
+        parts: chain.parts,
+        lastSlot: chain.last,
+        revision: highest(all, 'revision'),
+        isOpen: chain.parts.at(-1)?.revision === 0,
+        // Later base backups are ignored, because their replica's clock may have been fast.
+        completeMs: Math.max(
+          isIdle ? progress.completeMs : 0,
+          chain.bases[0]?.wallMs ?? 0,
+          chain.parts.at(-1)?.completeMs ?? 0,
+        ),
+      };
+    });
+}
+
+export interface RestorePlan {
+  readonly base: BaseBackup;
+  readonly stretch: RecoveryWindow;
+}
+
+/**
+ * Finds the recovery window that contains the target, and the base backup to start from.
+ * @throws ArchiveError out-of-range
+ */
+export function planRestore(
+  stretches: readonly RecoveryWindow[],
+  { revision, slot }: RecoveryTarget,
+): RestorePlan {
+  const stretch =
+    revision === undefined
+      ? stretches.findLast(({ bases }) => slot === undefined || (bases[0]?.slot ?? 0) <= slot)
+      : stretches.findLast(({ bases }) => (bases[0]?.revision ?? 0) <= revision);
+  if (stretch === undefined || (revision !== undefined && revision > stretch.revision && !stretch.isOpen))
+    throw notInArchive(stretches, `revision ${revision ?? 0}`);
+  const { bases } = stretch;
+  const isBefore = (base: BaseBackup): boolean =>
+    revision === undefined ? slot === undefined || base.slot < slot : base.revision < revision;
+  return { stretch, base: bases.findLast(isBefore) ?? (bases[0] as BaseBackup) };
+}
+
+export function notInArchive(stretches: readonly RecoveryWindow[], what: string): ArchiveError {
+  const has =
+    stretches.length === 0 ? 'has no base yet' : `does not have ${what}: it has ${rangesText(stretches)}`;
+  return new ArchiveError('out-of-range', `the archive ${has}`);
+}
+
+function rangesText(stretches: readonly RecoveryWindow[]): string {
+  return stretches
+    .map(({ bases: [first], revision, completeMs }) => {
+      const fromMs = first?.wallMs ?? 0;
+      const times = `${timeText(fromMs)} to ${timeText(completeMs)}`;
+      return `${times} (revision ${first?.revision ?? 0} to ${revision})`;
+    })
+    .join(', and ');
+}
+
+/** The highest value of a field; 0 if there is none. */
+export function highest<Name extends string>(
+  all: readonly Readonly<Record<Name, number>>[],
+  name: Name,
+): number {
+  return all.reduce((most, each) => Math.max(most, each[name]), 0);
+}

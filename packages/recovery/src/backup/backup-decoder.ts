@@ -1,0 +1,122 @@
+/**
+ * A streaming backup decoder. It verifies the checksum of every block and record, and at the end the hash of the whole
+ * file and the content hash. It keeps at most one block in memory.
+ *
+ * Until `finish` has returned, only individual blocks have been verified. So the caller must be able to undo whatever
+ * it did with them.
+ */
+import { createHash } from 'node:crypto';
+import { type Block, BlockReader, readU53, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
+import { decodeChunk, isPresent, StateRecords } from '@kvd/state';
+import {
+  asDamage,
+  BACKUP_FILE,
+  BACKUP_MAGIC,
+  type BackupHeader,
+  damagedBackup,
+  decodeBackupHeader,
+  KINDS,
+  TRAILER_BYTES,
+} from './backup-format.js';
+
+/** A backup that was read to its end and is complete. */
+export interface CheckedBackup {
+  readonly header: BackupHeader;
+  readonly records: number;
+  readonly bytes: number;
+  readonly sessions: number;
+  readonly leases: number;
+  readonly idempotencyKeys: number;
+}
+
+export class BackupDecoder {
+  /** Null until it was read. */
+  header: BackupHeader | null = null;
+  private readonly hash = createHash('sha256').update(BACKUP_MAGIC);
+  private readonly state = new StateRecords();
+  private readonly blocks = new BlockReader(BACKUP_FILE);
+  private through = false;
+  private records = 0;
+  private bytes = 0;
+
+  /** Number of keys read so far. */
+  get keys(): number {
+    return this.state.keys;
+  }
+
+  /**
+   * Consumes bytes, and returns the record blocks that are now complete. They are chunks of a snapshot stream.
+   * @throws BackupError
+   */
+  push(bytes: Buffer): Buffer[] {
+    this.bytes += bytes.length;
+    const chunks: Buffer[] = [];
+    if (this.through && bytes.length > 0) throw damagedBackup('it goes on after its end');
+    try {
+      for (const block of this.blocks.push(bytes)) this.take(block, chunks);
+    } catch (error) {
+      throw asDamage(error);
+    }
+    return chunks;
+  }
+
+  /**
+   * Call this after the last byte.
+   * @throws BackupError damaged: the backup is truncated
+   */
+  finish(): CheckedBackup {
+    const { header } = this;
+    if (!this.blocks.hasMagic) throw BACKUP_FILE.foreign();
+    if (header === null || !this.through) throw damagedBackup('it is cut short');
+    const { sessions, idempotency, leases } = this.state;
+    return {
+      header,
+      records: this.records,
+      bytes: this.bytes,
+      sessions: sessions.size,
+      leases: leases.size,
+      idempotencyKeys: idempotency.size,
+    };
+  }
+
+  private take({ kind: number, body, bytes }: Block, chunks: Buffer[]): void {
+    const kind = KINDS[number - 1];
+    if (kind === undefined) throw damagedBackup('a block has an unknown kind');
+    if ((this.header === null) !== (kind === 'header'))
+      throw damagedBackup('its header is missing or repeated');
+    switch (kind) {
+      case 'header':
+        this.header = decodeBackupHeader(body);
+        break;
+      case 'records':
+        this.takeRecords(body);
+        chunks.push(body);
+        break;
+      case 'trailer':
+        return this.takeTrailer(body);
+    }
+    this.hash.update(bytes);
+  }
+
+  private takeRecords(body: Buffer): void {
+    for (const item of decodeChunk(body)) {
+      if (item.type !== 'record' || !isPresent(item.key))
+        throw damagedBackup('it holds something that is not a record of the state');
+      this.state.add(item.key, item.record);
+      this.records += 1;
+    }
+  }
+
+  private takeTrailer(body: Buffer): void {
+    if (body.length !== TRAILER_BYTES) throw damagedBackup('the trailer has a wrong length');
+    const records = readU53(body, 0);
+    if (records !== this.records || readU53(body, U53_BYTES) !== this.state.keys)
+      throw damagedBackup(`it should have ${records} records, but has ${this.records}`);
+    if (!body.subarray(-SHA256_BYTES).equals(this.hash.digest()))
+      throw damagedBackup('its hash does not match');
+    if (this.header !== null) this.state.check(this.header.head);
+    this.state.finish();
+    if (this.blocks.pendingBytes > 0) throw damagedBackup('it goes on after its end');
+    this.through = true;
+  }
+}

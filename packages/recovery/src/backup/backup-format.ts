@@ -1,0 +1,137 @@
+/**
+ * The binary format of a backup file (docs/BACKUP.md):
+ *
+ *     magic (11): "kvd backup\n"
+ *     block, block, … (blocks.ts)
+ *
+ *     kind 1, first        header, MessagePack: [1, cluster id, replica id, wall ms, compact revision, state head]
+ *                          format 2, from LEVEL_OF_FORMAT_2 on and for archives: [2, cluster version, version of kvd,
+ *                          cluster id, …, compact revision, leader, state head]
+ *     kind 2, any number   records: a chunk of a snapshot stream (snapshot.ts), split between two of its items
+ *     kind 3, last         trailer: records (8) | keys (8) | SHA-256 of everything before this block (32)
+ *
+ * Numbers are big-endian. Records are stored as on disk, each with its checksum. The history is omitted, and the head
+ * marks all revisions below its own as compacted.
+ *
+ * The hash in the trailer detects a block that is missing, duplicated or from another file. The content hash in the
+ * head is compared with that of the records.
+ */
+import { type ClusterId, levelOf, type ReplicaId } from '@kvd/paxos';
+import {
+  ID,
+  LEVEL,
+  MsgpackReader,
+  MsgpackWriter,
+  packed,
+  REPLICA_ID_MAX,
+  type Revision,
+} from '@kvd/protocol';
+import { type LeaderBallot, NO_LEADER } from '@kvd/replica';
+import { BackupError, type BlockFile, blockOf, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
+import { leaderFields, type StateHead, stateHeadCodec } from '@kvd/state';
+
+export const BACKUP_MAGIC = Buffer.from('kvd backup\n');
+export const BACKUP_FILE: BlockFile = {
+  magic: BACKUP_MAGIC,
+  foreign: () =>
+    new BackupError('no-backup', 'this is not a backup of kvd, or is cut off in its first bytes'),
+  damaged: damagedBackup,
+};
+/** The highest format that this program reads. */
+const BACKUP_FORMAT = 2;
+/**
+ * Releases that read only format 1 support cluster versions up to 4. They would mistake a higher one for corruption, so
+ * the format number signals it instead. From format 2 on, the header states the cluster version.
+ */
+const LEVEL_OF_FORMAT_2 = 5;
+
+export const TRAILER_BYTES = 2 * U53_BYTES + SHA256_BYTES;
+const HEADER_FIELDS = { 1: 6, 2: 10 } as const;
+const HEADER_FIELDS_MAX = 24;
+const VERSION_BYTES_MAX = 64;
+
+type BlockKind = 'header' | 'records' | 'trailer';
+export const KINDS: readonly BlockKind[] = ['header', 'records', 'trailer'];
+
+/** Where and when the backup was taken. */
+export interface BackupHeader {
+  /** The version of kvd that created the backup. Empty in format 1, which does not record it. */
+  readonly version: string;
+  readonly clusterId: ClusterId;
+  /** The replica that made it. */
+  readonly replicaId: ReplicaId;
+  /** The time of the backup, by the clock of that replica's machine. */
+  readonly wallMs: number;
+  /** The oldest revision that the cluster could read at that time. The backup itself has no history. */
+  readonly compactRevision: Revision;
+  /**
+   * The highest ballot of the applied batches, needed to replay the log from this point. Format 1 does not record it.
+   */
+  readonly leader: LeaderBallot;
+  /** Slot, revision, hashes, keys, configurations and retention, without the history. */
+  readonly head: StateHead;
+}
+
+const writer = new MsgpackWriter();
+const origin = packed<Omit<BackupHeader, 'head' | 'version' | 'leader'>>('backup header', 0, {
+  clusterId: ID,
+  replicaId: REPLICA_ID_MAX,
+  wallMs: Number.MAX_SAFE_INTEGER,
+  compactRevision: Number.MAX_SAFE_INTEGER,
+});
+
+export function encodeBlock(kind: BlockKind, body: Uint8Array): Buffer {
+  return blockOf(KINDS.indexOf(kind) + 1, body);
+}
+
+/** @param forArchive the log will be replayed on this state, so its head must be stored in full */
+export function encodeBackupHeader(header: BackupHeader, forArchive = false): Uint8Array {
+  writer.begin();
+  const level = levelOf(header.head.configurations.at(-1)?.configuration);
+  const format = level >= LEVEL_OF_FORMAT_2 || forArchive ? 2 : 1;
+  writer.array(HEADER_FIELDS[format]);
+  writer.uint(format);
+  if (format === 2) {
+    writer.uint(level);
+    writer.cutStr(header.version, VERSION_BYTES_MAX);
+  }
+  origin.write(writer, header);
+  if (format === 2) leaderFields.write(writer, header.leader);
+  stateHeadCodec.write(writer, header.head);
+  return writer.finish();
+}
+
+/** @throws BackupError damaged, newer-format */
+export function decodeBackupHeader(body: Buffer): BackupHeader {
+  const reader = new MsgpackReader(body);
+  try {
+    const fields = reader.readArrayHeader(HEADER_FIELDS_MAX, 'backup header');
+    const format = reader.readUint('format');
+    // The block's checksum was valid, so this is not corruption.
+    if ((format !== 1 && format !== 2) || fields !== HEADER_FIELDS[format])
+      throw newer(`format ${format}, this program reads formats up to ${BACKUP_FORMAT}`);
+    const level = format === 1 ? 0 : reader.readUint('level');
+    if (level > LEVEL) throw newer(`level ${level}, this program knows levels up to ${LEVEL}`);
+    const version = format === 1 ? '' : reader.readStr('version', VERSION_BYTES_MAX);
+    const from = origin.read(reader);
+    const leader = format === 1 ? NO_LEADER : leaderFields.read(reader);
+    const header = { version, ...from, leader, head: stateHeadCodec.read(reader) };
+    reader.end('backup header');
+    return header;
+  } catch (error) {
+    throw asDamage(error);
+  }
+}
+
+function newer(what: string): BackupError {
+  return new BackupError('newer-format', `a newer version made the backup: it has ${what}`);
+}
+
+export function damagedBackup(message: string): BackupError {
+  return new BackupError('damaged', `the backup is damaged: ${message}`);
+}
+
+export function asDamage(error: unknown): BackupError {
+  if (error instanceof BackupError) return error;
+  return damagedBackup(error instanceof Error ? error.message : String(error));
+}

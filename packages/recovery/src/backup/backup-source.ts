@@ -1,0 +1,154 @@
+/**
+ * Verifies a backup, reads its keys, or restores it to a new cluster. The caller supplies the backup as a byte stream.
+ */
+import { type ClusterId, type ConfigurationAt, levelOf } from '@kvd/paxos';
+import type { Entry } from '@kvd/protocol';
+import type { SnapshotReader } from '@kvd/replica';
+import { asBuffer, BackupError } from '@kvd/storage';
+import { decodeChunk, encodeItem, entryOf, KIND_KEY, type StateHead } from '@kvd/state';
+import {
+  seedDirectories,
+  type SeededCluster,
+  type SeedMember,
+  type SeedRequest,
+} from '../seed/seed-directories.js';
+import { SLOT_STEP } from '../seed/seed-state.js';
+import { BackupDecoder, type CheckedBackup } from './backup-decoder.js';
+import type { BackupHeader } from './backup-format.js';
+
+export type BackupBytes = AsyncIterable<Uint8Array>;
+
+/** Called with the number of keys read so far, and the total that the header declares. */
+export type BackupProgress = (keys: number, of: number) => void;
+
+/**
+ * Verifies the backup by reading it to its end.
+ * @throws BackupError the backup is not intact
+ */
+export async function checkBackup(source: BackupBytes, onProgress?: BackupProgress): Promise<CheckedBackup> {
+  const decoder = new BackupDecoder();
+  for await (const _ of chunksOf(source, decoder, onProgress));
+  return decoder.finish();
+}
+
+/** For each chunk of the source, yields the record blocks that it completes. */
+async function* chunksOf(
+  source: BackupBytes,
+  decoder: BackupDecoder,
+  onProgress?: BackupProgress,
+): AsyncGenerator<readonly Buffer[], void> {
+  for await (const bytes of source) {
+    const chunks = decoder.push(asBuffer(bytes));
+    onProgress?.(decoder.keys, decoder.header?.head.keys ?? 0);
+    yield chunks;
+  }
+}
+
+interface RestoreRequest {
+  /** Must be a new cluster id. */
+  readonly clusterId: ClusterId;
+  readonly members: readonly SeedMember[];
+  readonly revisionStep: number;
+  readonly onProgress?: BackupProgress;
+}
+
+interface Restored {
+  readonly backup: CheckedBackup;
+  readonly cluster: SeededCluster;
+}
+
+/**
+ * Creates a new cluster from a backup, in a single pass. The directories become usable only after the last byte has
+ * been verified. The new slots start SLOT_STEP above those of the backup, and the revisions `revisionStep` above.
+ * @throws BackupError, StoreError as for seedDirectories; nothing is left behind in that case
+ */
+export async function restoreBackup(
+  directory: string,
+  source: BackupBytes,
+  { clusterId, members, revisionStep, onProgress }: RestoreRequest,
+): Promise<Restored> {
+  const decoder = new BackupDecoder();
+  const chunks = snapshotIn(source, decoder, ({ head }) => head, onProgress);
+  try {
+    // The header determines the new cluster's settings. Its chunk is kept for the first call of `next`.
+    let first: Promise<IteratorResult<Uint8Array, null>> | null = chunks.next();
+    await first;
+    const { configurations, appliedThrough } = (decoder.header as BackupHeader).head;
+    const next: SnapshotReader['next'] = (_, done) => {
+      (first ?? chunks.next()).then(
+        ({ value }) => done(null, value),
+        (error: Error) => done(error, null),
+      );
+      first = null;
+    };
+    const request = {
+      clusterId,
+      members,
+      revisionStep,
+      slot: appliedThrough + SLOT_STEP,
+      ...inheritedSettingsOf(configurations, 'backup'),
+    };
+    const cluster = await seedDirectories(directory, {
+      ...request,
+      snapshot: { next, close: () => undefined },
+    });
+    return { backup: decoder.finish(), cluster };
+  } finally {
+    await chunks.return(null);
+  }
+}
+
+/**
+ * The settings that a new cluster inherits from the old one's configuration.
+ * @throws BackupError bad-request: there is no configuration
+ */
+export function inheritedSettingsOf(
+  configurations: readonly ConfigurationAt[],
+  what: string,
+): Pick<SeedRequest, 'alpha' | 'acceptQuorum' | 'level'> {
+  const latest = configurations.at(-1)?.configuration;
+  if (latest === undefined)
+    throw new BackupError('bad-request', `the ${what} comes from a cluster without members`);
+  return { alpha: latest.alpha, acceptQuorum: 0, level: levelOf(latest) };
+}
+
+/**
+ * Converts the backup to snapshot chunks. The end item is yielded only after the whole backup has been verified.
+ * @throws BackupError
+ */
+export async function* snapshotIn(
+  source: BackupBytes,
+  decoder: BackupDecoder,
+  headOf: (header: BackupHeader) => StateHead,
+  onProgress?: BackupProgress,
+): AsyncGenerator<Uint8Array, null> {
+  let hasHead = false;
+  for await (const chunks of chunksOf(source, decoder, onProgress)) {
+    if (!hasHead && decoder.header !== null) {
+      hasHead = true;
+      yield encodeItem({ type: 'head', head: headOf(decoder.header) });
+    }
+    yield* chunks;
+  }
+  yield encodeItem({ type: 'end', records: decoder.finish().records });
+  return null;
+}
+
+/**
+ * Yields the entries in key order. It does not read to the end, so the backup must have been verified beforehand.
+ * @throws BackupError
+ */
+export async function* entriesOfBackup(
+  source: BackupBytes,
+  /** An empty `to` means no upper bound. */
+  { from, to }: { readonly from: Uint8Array; readonly to: Uint8Array },
+): AsyncGenerator<Entry, void, void> {
+  for await (const chunks of chunksOf(source, new BackupDecoder())) {
+    for (const item of chunks.flatMap(decodeChunk)) {
+      if (item.type !== 'record' || item.key[0] !== KIND_KEY) continue;
+      const key = item.key.subarray(1);
+      if (to.length > 0 && Buffer.compare(key, to) >= 0) return;
+      if (Buffer.compare(key, from) >= 0) yield entryOf(key, item.record);
+    }
+  }
+}

@@ -1,0 +1,80 @@
+/**
+ * Streams a backup from a snapshot: header, records, trailer. The output comes in chunks, so the whole backup is never
+ * held in memory. The caller sends or stores the chunks.
+ */
+import { createHash } from 'node:crypto';
+import type { Done } from '@kvd/replica';
+import { endBodyOf, run, type Steps, wait } from '@kvd/storage';
+import { decodeChunk, encodeItem, type StateSnapshot } from '@kvd/state';
+import { withoutHistory } from '../seed/seed-state.js';
+import { BACKUP_MAGIC, type BackupHeader, encodeBackupHeader, encodeBlock } from './backup-format.js';
+
+type BackupOrigin = Pick<BackupHeader, 'version' | 'clusterId' | 'replicaId' | 'wallMs'>;
+
+export class BackupWriter {
+  private readonly hash = createHash('sha256');
+  private begun = false;
+  private ended = false;
+  private records = 0;
+
+  constructor(
+    private readonly snapshot: StateSnapshot,
+    private readonly origin: BackupOrigin,
+    /** True if the log will be replayed on this backup, as in an archive. */
+    private readonly forArchive = false,
+  ) {}
+
+  get slot(): number {
+    return this.snapshot.head.appliedThrough;
+  }
+
+  get revision(): number {
+    return this.snapshot.head.revision;
+  }
+
+  get contentHash(): string {
+    return this.snapshot.head.contentHash.toString();
+  }
+
+  /** The next chunk, built from about `bytesMax` of the state; null after the last one. Errors: StoreError. */
+  next(bytesMax: number, done: Done<Buffer | null>): void {
+    run(this.snapshot.store, this.part(bytesMax), done);
+  }
+
+  close(): void {
+    this.snapshot.close();
+  }
+
+  private *part(bytesMax: number): Steps<Buffer | null> {
+    if (!this.begun) {
+      this.begun = true;
+      return this.hashed(this.opening());
+    }
+    while (!this.ended) {
+      const chunk = yield* wait<Uint8Array | null>((done) => this.snapshot.next(bytesMax, done));
+      if (chunk === null) return this.ending();
+      // The header and the trailer replace the head and the end of the stream.
+      const kept = decodeChunk(chunk).filter(({ type }) => type === 'record');
+      this.records += kept.length;
+      if (kept.length > 0) return this.hashed(encodeBlock('records', Buffer.concat(kept.map(encodeItem))));
+    }
+    return null;
+  }
+
+  private opening(): Buffer {
+    const { head } = this.snapshot;
+    const { compactRevision, leader } = head;
+    const header = { ...this.origin, compactRevision, leader, head: withoutHistory(head) };
+    return Buffer.concat([BACKUP_MAGIC, encodeBlock('header', encodeBackupHeader(header, this.forArchive))]);
+  }
+
+  private ending(): Buffer {
+    this.ended = true;
+    return encodeBlock('trailer', endBodyOf([this.records, this.snapshot.head.keys], this.hash.digest()));
+  }
+
+  private hashed(part: Buffer): Buffer {
+    this.hash.update(part);
+    return part;
+  }
+}

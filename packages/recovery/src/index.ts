@@ -1,0 +1,45 @@
+/** @kvd/recovery: backups, log archives for point-in-time recovery, and disaster recovery after quorum loss. */
+export {
+  ArchiveDirectory,
+  type ArchiveProgress,
+  baseName,
+  PendingArchiveFile,
+  type SegmentName,
+} from './archive/archive-directory.js';
+export { lockArchive } from './archive/archive-lock.js';
+export {
+  type ArchiveReport,
+  bringBack,
+  checkArchive,
+  maintainArchive,
+  readArchive,
+  readBase,
+  seedFromRestoredState,
+} from './archive/archive.js';
+export {
+  type DecodedLogItem,
+  encodeLogItem,
+  LOG_MAGIC,
+  LogDecoder,
+  type LogItem,
+} from './archive/log-format.js';
+export { blocksOf, SegmentBuilder } from './archive/segments.js';
+export type { BaseBackup, RecoveryWindow } from './archive/timeline.js';
+export { BackupDecoder, type CheckedBackup } from './backup/backup-decoder.js';
+export { type BackupProgress, checkBackup, entriesOfBackup, restoreBackup } from './backup/backup-source.js';
+export { BackupWriter } from './backup/backup-writer.js';
+export type { DescribedCommand, DescribedValue } from './recover/described.js';
+export type { SlotStatus } from './recover/log-analysis.js';
+export type { PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from './recover/plan.js';
+export { RecoverError, type RecoverErrorKind } from './recover/recover-error.js';
+export { type NewCluster, openRecovery, type Recovery, type RecoveryOptions } from './recover/recovery.js';
+export { salvageLog } from './recover/salvage-log.js';
+export type { SkippedCommand, SkipRequest } from './recover/skipped-commands.js';
+export {
+  seedDirectories,
+  type SeededCluster,
+  type SeedMember,
+  type SeedRequest,
+} from './seed/seed-directories.js';
+export { DEFAULT_REVISION_STEP, SLOT_STEP } from './seed/seed-state.js';
+export { ArchiveError, BackupError } from '@kvd/storage';

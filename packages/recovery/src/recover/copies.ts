@@ -1,0 +1,28 @@
+/** Opens the log and the state in a private copy of a data directory (private-copy.ts). */
+import { loadFrom, loadLog, OrderedLogStore, writeAll } from '@kvd/storage';
+import { FileDisk } from '@kvd/directory';
+import { formatStateOps, KvState, type KvStateOptions, loadState } from '@kvd/state';
+
+/** The log must have been verified, which also replayed its WAL into its database. */
+export async function openLog(copy: string): Promise<OrderedLogStore> {
+  const disk = new FileDisk(copy);
+  const store = await disk.openLog(false);
+  const loaded = await loadFrom(store, loadLog);
+  // It is never written to, so it is never verified again.
+  return new OrderedLogStore(
+    { store, side: disk.openSide(), verify: (done) => done(null, undefined) },
+    loaded,
+  );
+}
+
+export async function openState(copy: string, options?: KvStateOptions): Promise<KvState> {
+  const store = await new FileDisk(copy).openState(false);
+  return new KvState(store, await loadFrom(store, loadState), options);
+}
+
+/** Creates an empty state in `directory`. */
+export async function createState(directory: string, options?: KvStateOptions): Promise<KvState> {
+  const store = await new FileDisk(directory).openState(true);
+  await writeAll(store, formatStateOps());
+  return new KvState(store, await loadFrom(store, loadState), options);
+}

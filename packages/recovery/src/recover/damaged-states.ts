@@ -1,0 +1,82 @@
+/**
+ * Salvages damaged states. A state that lacks only its history counts as intact. If no state is intact, the best of the
+ * others is salvaged. No log is replayed on a salvaged state, because the effect of a command may depend on data that
+ * is missing.
+ */
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { type DiskWaitOptions, levelOptions } from '@kvd/directory';
+import { closed, LevelStore } from '@kvd/storage';
+import { openState } from './copies.js';
+import { extractFromCopy } from './inspect-child.js';
+import type { Survivor } from './inspect.js';
+import type { RecoveryReplayResult } from './replay.js';
+import { copyPresent, type SalvagedState, salvageState } from './salvage-state.js';
+
+/** Replaces states that lack only their history with intact copies. Other survivors are unchanged. */
+export async function withoutDamagedHistory(
+  survivors: readonly Survivor[],
+  waitOptions: DiskWaitOptions,
+): Promise<Survivor[]> {
+  const found: Survivor[] = [];
+  for (const survivor of survivors) {
+    const { copy, stateDamage } = survivor;
+    if (stateDamage === null) {
+      found.push(survivor);
+      continue;
+    }
+    await extractFromCopy(copy, extractedPathOf(copy), waitOptions);
+    const stateCopy = `${copy}-present`;
+    // A state that was marked as corrupt (condemned) may be complete, but its content is wrong.
+    const isCondemned = existsSync(join(copy, 'state-condemned'));
+    const state = isCondemned
+      ? null
+      : await withExtracted(copy, (extracted) => copyPresent(extracted, stateCopy));
+    if (state === null) found.push(survivor);
+    else found.push({ ...survivor, state, stateCopy, stateDamage: null, stateMended: stateDamage });
+  }
+  return found;
+}
+
+/** Salvages the state with the least data loss; null if no state has an intact key. */
+export async function salvageOne(survivors: readonly Survivor[]): Promise<RecoveryReplayResult | null> {
+  const found: { readonly base: Survivor; readonly salvaged: SalvagedState }[] = [];
+  for (const base of survivors) {
+    if (base.stateDamage === null) continue;
+    const salvaged = await withExtracted(base.copy, (extracted) =>
+      salvageState(extracted, salvagedOf(base.copy)),
+    );
+    if (salvaged !== null) found.push({ base, salvaged });
+  }
+  // The loss is the number of lost keys, plus the number of revisions by which another state is ahead of this one. Each
+  // revision represents about one write.
+  const newest = Math.max(...found.map(({ salvaged }) => salvaged.head.revision));
+  const lossOf = ({ head, keysBefore, lost }: SalvagedState): number =>
+    Math.max(lost, (keysBefore ?? 0) - head.keys) + newest - head.revision;
+  const [best] = found.sort((a, b) => lossOf(a.salvaged) - lossOf(b.salvaged));
+  if (best === undefined) return null;
+  const { base, salvaged } = best;
+  return {
+    state: await openState(salvagedOf(base.copy)),
+    base,
+    baseSlot: salvaged.head.appliedThrough,
+    revisions: new Map(),
+    wallMs: null,
+    salvaged: { ...salvaged, directory: base.directory },
+  };
+}
+
+const extractedPathOf = (copy: string): string => `${copy}-sifted`;
+const salvagedOf = (copy: string): string => `${copy}-salvaged`;
+
+async function withExtracted<T>(copy: string, work: (extracted: LevelStore) => Promise<T>): Promise<T> {
+  const extracted = await LevelStore.open(extractedPathOf(copy), {
+    ...levelOptions('state'),
+    createIfMissing: true,
+  });
+  try {
+    return await work(extracted);
+  } finally {
+    await closed(extracted);
+  }
+}

@@ -1,0 +1,99 @@
+/** Describes the commands in a slot, so that an operator can assess what is kept and what may be lost. */
+import type { Value } from '@kvd/paxos';
+import { type Command, needsOfOperation, type TxnCommand } from '@kvd/protocol';
+import { type Decoded, decodeSlot, type PlainCommand } from '@kvd/state';
+
+export interface DescribedCommand {
+  readonly type: Command['type'] | 'unreadable';
+  /** 0 if there is none. */
+  readonly session: number;
+  readonly sequence: number;
+  /** Empty if there is none. */
+  readonly idempotencyKey: Uint8Array;
+  readonly principal: string;
+  /**
+   * The keys that the command may change, and in a transaction also those that it compares. A range is given
+   * by its bounds.
+   */
+  readonly keys: readonly Uint8Array[];
+}
+
+export interface DescribedValue {
+  readonly type: Value['type'];
+  /** By the leader's clock; null if the value has no timestamp. */
+  readonly wallMs: number | null;
+  readonly commands: readonly DescribedCommand[];
+}
+
+const NOTHING = new Uint8Array(0);
+
+export function describeValue(value: Value): DescribedValue {
+  if (value.type !== 'batch') return { type: value.type, wallMs: null, commands: [] };
+  try {
+    const { wallMs, commands } = decodeSlot(value.bytes);
+    return { type: 'batch', wallMs, commands: commands.map((command) => describe(command, NOTHING)) };
+  } catch {
+    // Decoding may be the reason that applying fails. The plan then lists the command among those to skip.
+    return { type: 'batch', wallMs: null, commands: [] };
+  }
+}
+
+function describe(decoded: Decoded, idempotencyKey: Uint8Array): DescribedCommand {
+  switch (decoded.type) {
+    case 'keyed':
+      return describe(decoded.inner, decoded.idempotencyKey);
+    case 'error':
+      return {
+        type: 'unreadable',
+        session: 0,
+        sequence: 0,
+        idempotencyKey,
+        principal: '',
+        keys: [],
+      };
+    case 'plain': {
+      const { command, principal } = decoded;
+      return {
+        type: command.type,
+        ...originOf(command),
+        idempotencyKey,
+        principal,
+        keys: keysOf(command),
+      };
+    }
+  }
+}
+
+function originOf(command: PlainCommand): { readonly session: number; readonly sequence: number } {
+  if ('origin' in command) return { session: command.origin.session, sequence: command.origin.sequence };
+  if ('session' in command) return { session: command.session, sequence: 0 };
+  return { session: 0, sequence: 0 };
+}
+
+function keysOf(command: PlainCommand): readonly Uint8Array[] {
+  switch (command.type) {
+    case 'put':
+    case 'delete':
+      return [command.key];
+    case 'delete-range':
+      return [command.from, command.to];
+    case 'txn':
+      return txnKeys(command);
+    default:
+      return [];
+  }
+}
+
+function txnKeys({ compares, ranges = [], success, failure }: TxnCommand): readonly Uint8Array[] {
+  const keys: Uint8Array[] = compares.map(({ key }) => key);
+  for (const { from, to } of ranges) keys.push(from, to);
+  for (const operation of [...success, ...failure]) {
+    for (const need of needsOfOperation(operation)) {
+      if (need.type === 'key') keys.push(need.key);
+      if (need.type === 'range') keys.push(need.from, need.to);
+      if (need.type === 'new-key') keys.push(need.prefix);
+    }
+  }
+  const distinct = new Map(keys.map((key) => [Buffer.from(key).toString('latin1'), key]));
+  return [...distinct.values()];
+}

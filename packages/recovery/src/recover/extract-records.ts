@@ -1,0 +1,169 @@
+/**
+ * Copies the intact records of a damaged state into another database, under the same disk keys. Each record has a
+ * checksum that also covers its key. From the history, only the revision records are copied, because they show the last
+ * change of each key.
+ *
+ * LevelDB does not report what it skips. Scanning forwards, it skips everything up to a key that a flipped bit has made
+ * too high. Scanning backwards, it misses little in that case, but loses the part of a block before the damage. It may
+ * also crash the process. So a state is scanned from both ends, each time in a separate process (inspect-child.ts).
+ */
+import {
+  ALL_KEYS,
+  asPromise,
+  keyAfter,
+  type KeyRange,
+  type OrderedStore,
+  type Pair,
+  type StoreOp,
+  unseal,
+  writeAll,
+} from '@kvd/storage';
+import {
+  checkRecord,
+  completed,
+  FLUSHES_END,
+  flushKey,
+  generationOf,
+  inlineRecord,
+  isPresent,
+  isRecordKey,
+  KIND_KEY,
+  KIND_REVISION,
+  type KvRecord,
+  modRevisionOf,
+  PREFIX_BYTES,
+  STATE_HEAD_KEY,
+  stateKey,
+  userKey,
+} from '@kvd/state';
+
+/** Prefix for the disk key of a user key whose record exists but is damaged. */
+const UNREADABLE = Buffer.from('X');
+const NOTHING = Buffer.alloc(0);
+const PAGE_PAIRS = 1024;
+const PAGE_BYTES = 1024 * 1024;
+
+export interface DamagedState {
+  readonly records: OrderedStore;
+  /** The values that are stored separately; null if none can be read. */
+  readonly values: OrderedStore | null;
+}
+
+interface ExtractedRecord extends StoreOp {
+  readonly value: Buffer;
+}
+
+/** Copies to `target`, without overwriting newer records. Throws the errors of the target's disk. */
+export async function extractIntactRecords(
+  source: DamagedState,
+  target: OrderedStore,
+  backwards: boolean,
+): Promise<void> {
+  let ops: ExtractedRecord[] = [];
+  let bytes = 0;
+  const write = async (): Promise<void> => {
+    await writeAll(target, ops);
+    ops = [];
+    bytes = 0;
+  };
+  for await (const pair of pairsOf(source.records, backwards)) {
+    const extracted = extractRecord(pair, source);
+    if (extracted === null || !isNewer(extracted, target.get(extracted.key))) continue;
+    ops.push(extracted);
+    bytes += extracted.value.length;
+    if (ops.length >= PAGE_PAIRS || bytes >= PAGE_BYTES) await write();
+  }
+  await write();
+}
+
+/** The range of keys in `target` that name damaged records of a generation. */
+export function unreadableRange(generation: number): KeyRange {
+  const from = (kind: number): Buffer => Buffer.concat([UNREADABLE, stateKey(generation, Buffer.of(kind))]);
+  return { gte: from(KIND_KEY), lt: from(KIND_KEY + 1) };
+}
+
+/** Extracts the disk key from a key in that range. */
+export const unreadableKey = (key: Buffer): Buffer => key.subarray(UNREADABLE.length);
+
+/** Throws disk errors. */
+export async function* pairsIn(
+  store: OrderedStore,
+  range: KeyRange,
+  pairsMax = PAGE_PAIRS,
+): AsyncGenerator<Pair> {
+  const reader = store.range(range);
+  try {
+    for (;;) {
+      const pairs = await asPromise<readonly Pair[]>((done) => reader.next(pairsMax, done));
+      if (pairs.length === 0) return;
+      yield* pairs;
+    }
+  } finally {
+    reader.close();
+  }
+}
+
+/** All readable pairs. A disk error ends the iteration early and is not reported. */
+async function* pairsOf(store: OrderedStore, backwards: boolean): AsyncGenerator<Pair> {
+  let last: Buffer | null = null;
+  // LevelDB loses the page in which it reports an error, so its pairs are read again one by one.
+  for (const pairsMax of [PAGE_PAIRS, 1]) {
+    const range: KeyRange = { ...ALL_KEYS, reverse: backwards, ...(last && rangeAfter(last, backwards)) };
+    try {
+      for await (const pair of pairsIn(store, range, pairsMax)) {
+        [last] = pair;
+        yield pair;
+      }
+      return;
+    } catch {}
+  }
+}
+
+function rangeAfter(key: Buffer, backwards: boolean): Partial<KeyRange> {
+  return backwards ? { lt: key } : { gte: keyAfter(key) };
+}
+
+function extractRecord([key, record]: Pair, source: DamagedState): ExtractedRecord | null {
+  if (!isWanted(key)) return null;
+  try {
+    if (isUserKey(key)) return { key, value: wholeRecord(key, record, source) };
+    unseal(sealedName(key), record);
+    return { key, value: record };
+  } catch {
+    return isUserKey(key) ? { key: Buffer.concat([UNREADABLE, key]), value: NOTHING } : null;
+  }
+}
+
+function isWanted(key: Buffer): boolean {
+  if (!isRecordKey(key))
+    return key.equals(STATE_HEAD_KEY) || (flushKey(0).compare(key) <= 0 && FLUSHES_END.compare(key) > 0);
+  const logical = key.subarray(PREFIX_BYTES);
+  return isPresent(logical) || logical[0] === KIND_REVISION;
+}
+
+const isUserKey = (key: Buffer): boolean => isRecordKey(key) && key[PREFIX_BYTES] === KIND_KEY;
+
+/** The part of a disk key that the record's checksum covers. */
+const sealedName = (key: Buffer): Buffer => (isRecordKey(key) ? key.subarray(PREFIX_BYTES) : key);
+
+/**
+ * The record with its value inline.
+ * @throws StoreError damaged
+ */
+function wholeRecord(key: Buffer, record: Buffer, { records, values }: DamagedState): KvRecord {
+  const user = userKey(key);
+  const read = (logical: Buffer): Buffer | undefined => {
+    const place = stateKey(generationOf(key), logical);
+    // In older directories, values are stored among the records (identity-file.ts).
+    return values?.get(place) ?? records.get(place);
+  };
+  return inlineRecord(completed(user, checkRecord(user, record), read));
+}
+
+function isNewer({ key, value }: ExtractedRecord, before: Buffer | undefined): boolean {
+  if (before === undefined) return true;
+  if (value.length === 0) return false;
+  const ageOf = (record: Buffer): number =>
+    isUserKey(key) ? modRevisionOf(record) : unseal(sealedName(key), record).marker;
+  return ageOf(value) > ageOf(before);
+}

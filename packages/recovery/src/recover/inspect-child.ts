@@ -1,0 +1,97 @@
+/**
+ * Runs inspect-main.ts in a child process, and waits for an unresponsive disk. LevelDB may crash the child on a corrupt
+ * table, in which case its output so far is used. If anything else terminates the child, it is restarted.
+ */
+import type { LogEntry, Slot } from '@kvd/paxos';
+import { decodeConfigurations, decodeLogEntry } from '@kvd/replica';
+import { setTimeout } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+import { asStoreError } from '@kvd/storage';
+import { type DiskWaitOptions, runReaderProcess } from '@kvd/directory';
+import { RecoverError, type RecoverErrorKind } from './recover-error.js';
+import type { SalvagedLog } from './salvage-log.js';
+
+/** The compiled file, even when this module runs from source. */
+const MAIN = fileURLToPath(new URL('../../dist/recover/inspect-main.js', import.meta.url));
+/** Heartbeat interval: a working child prints a line at least this often. */
+export const INSPECT_HEARTBEAT_MS = 5_000;
+const SILENT_MS_MAX = 60_000;
+const RETRY_DELAY_MS = 2_000;
+
+/** A line that the child prints. Bytes are base64. */
+export interface InspectMessage {
+  /** The path that the child is currently reading. */
+  readonly at?: string;
+  /** The child could not write its result. */
+  readonly failure?: string;
+  readonly copied?: true;
+  /** The directory cannot be copied. `away`: its disk is unresponsive. */
+  readonly refused?: { readonly kind: RecoverErrorKind | 'away'; readonly message: string };
+  readonly entry?: string;
+  readonly log?: Omit<SalvagedLog, 'configurations'> & { readonly configurations: string };
+}
+
+/** Makes a private copy (private-copy.ts) in `target`. @throws RecoverError */
+export async function copyInChild(
+  directory: string,
+  target: string,
+  waitOptions: DiskWaitOptions,
+): Promise<void> {
+  for (;;) {
+    const found = await runChild([target, 'copy', directory], waitOptions);
+    const refused = found.find((childMessage) => childMessage.refused !== undefined)?.refused;
+    if (found.some(({ copied }) => copied)) return;
+    if (refused === undefined)
+      throw new RecoverError('io', `${directory} cannot be copied: the process crashed`);
+    if (refused.kind !== 'away') throw new RecoverError(refused.kind, refused.message);
+    waitOptions.onWait?.(refused.message);
+    await setTimeout(RETRY_DELAY_MS, undefined, { signal: waitOptions.signal });
+  }
+}
+
+/** Salvages what is still readable in the copy's log, starting at `fromSlot`. */
+export async function salvageCopy(
+  copy: string,
+  fromSlot: Slot,
+  waitOptions: DiskWaitOptions,
+): Promise<SalvagedLog & { readonly accepted: readonly LogEntry[] }> {
+  const found = await runChild([copy, 'salvage', String(fromSlot)], waitOptions);
+  const accepted = found.flatMap(({ entry }) =>
+    entry === undefined ? [] : [decodeLogEntry(Buffer.from(entry, 'base64'))],
+  );
+  const log = found.find((childMessage) => childMessage.log !== undefined)?.log;
+  if (log === undefined)
+    return { identity: null, promised: null, chosenThrough: 0, configurations: [], accepted };
+  const configurations = decodeConfigurations(Buffer.from(log.configurations, 'base64'));
+  return { ...log, configurations, accepted };
+}
+
+/**
+ * Copies the undamaged records of the copy's state into a database in `target` (extract-records.ts).
+ * @throws StoreError `target` cannot be written
+ */
+export async function extractFromCopy(
+  copy: string,
+  target: string,
+  waitOptions: DiskWaitOptions,
+): Promise<void> {
+  for (const end of ['first', 'last']) {
+    const found = await runChild([copy, 'sift', target, end], waitOptions);
+    const failed = found.find(({ failure }) => failure !== undefined);
+    if (failed !== undefined) throw asStoreError(new Error(failed.failure));
+  }
+}
+
+async function runChild(
+  childArgs: readonly string[],
+  waitOptions: DiskWaitOptions,
+): Promise<readonly InspectMessage[]> {
+  for (;;) {
+    const found: InspectMessage[] = [];
+    const reading = { ...waitOptions, args: [MAIN, ...childArgs], silentMsMax: SILENT_MS_MAX };
+    const { type, how } = await runReaderProcess({ ...reading, onLine: (line) => found.push(line) });
+    if (type !== 'stopped') return found;
+    waitOptions.onWait?.(`a process that reads the copies ended early (${how})`);
+    await setTimeout(RETRY_DELAY_MS, undefined, { signal: waitOptions.signal });
+  }
+}

@@ -1,0 +1,197 @@
+/**
+ * Inspects a private copy of a surviving replica's data directory: its identity, what its log proves, and what its
+ * state holds. The copy is verified as at startup. Whatever is still readable in a damaged log also counts as evidence
+ * (log-analysis.ts).
+ */
+import {
+  type Ballot,
+  type ClusterId,
+  type ConfigurationAt,
+  type Identity,
+  type LogEntry,
+  type Slot,
+  ZERO_BALLOT,
+} from '@kvd/paxos';
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import {
+  decodeIdentity,
+  type DirectoryIdentity,
+  type DiskWaitOptions,
+  FileDisk,
+  verifyInChild,
+} from '@kvd/directory';
+import { loadState, type StateHead } from '@kvd/state';
+import { closed, DirectoryError, loadFrom, StoreError } from '@kvd/storage';
+import { openLog } from './copies.js';
+import { salvageCopy } from './inspect-child.js';
+import type { SurvivorLog } from './log-analysis.js';
+import { RecoverError } from './recover-error.js';
+
+export interface Survivor {
+  /** The path as it was given. */
+  readonly directory: string;
+  /** Path of the private copy. */
+  readonly copy: string;
+  /** Null if no readable record identifies the replica. */
+  readonly identity: Identity | null;
+  /** Empty if it is not known. */
+  readonly clusterId: ClusterId;
+  /** Why its log may have lost records; null if it passed verification. */
+  readonly logDamage: string | null;
+  readonly promised: Ballot;
+  readonly chosenThrough: Slot;
+  /** The log is truncated through this slot. Known only for a verified log. */
+  readonly cutThrough: Slot;
+  readonly configurations: readonly ConfigurationAt[];
+  /** Entries above chosenThrough. For a damaged log, see withSalvage. */
+  readonly accepted: readonly LogEntry[];
+  /** Why its state cannot be used; null if it is intact, or if there is none. */
+  readonly stateDamage: string | null;
+  /**
+   * The damage of a state that lacked only its history and was replaced by a copy (damaged-states.ts); null
+   * if there was none.
+   */
+  readonly stateMended: string | null;
+  readonly state: StateHead | null;
+  /** The directory that holds the state with this head, laid out as a data directory. */
+  readonly stateCopy: string;
+}
+
+/** @throws RecoverError io */
+export async function inspect(
+  directory: string,
+  copy: string,
+  waitOptions: DiskWaitOptions,
+): Promise<Survivor> {
+  try {
+    const file = readIdentity(copy);
+    const log = await inspectLog(copy, file, waitOptions);
+    const state = await inspectState(copy, waitOptions);
+    const clusterId =
+      file?.clusterId || clusterOf(log.configurations) || clusterOf(state.state?.configurations ?? []);
+    return {
+      directory,
+      copy,
+      ...log,
+      ...state,
+      stateMended: null,
+      stateCopy: copy,
+      clusterId,
+    };
+  } catch (error) {
+    if (error instanceof DirectoryError || (error instanceof StoreError && error.kind !== 'damaged'))
+      throw new RecoverError('io', `${directory} cannot be read: ${error.message}`);
+    throw error;
+  }
+}
+
+/** Adds what is still readable in a damaged log, starting at `fromSlot`. */
+export async function withSalvage(
+  survivor: Survivor,
+  fromSlot: Slot,
+  waitOptions: DiskWaitOptions,
+): Promise<Survivor> {
+  if (survivor.logDamage === null || !existsSync(join(survivor.copy, 'log'))) return survivor;
+  const { identity, promised, chosenThrough, configurations, accepted } = await salvageCopy(
+    survivor.copy,
+    fromSlot,
+    waitOptions,
+  );
+  return {
+    ...survivor,
+    // The log itself is better evidence than the identity file beside it.
+    identity: identity ?? survivor.identity,
+    clusterId: survivor.clusterId || clusterOf(configurations),
+    promised: promised ?? ZERO_BALLOT,
+    chosenThrough,
+    configurations,
+    accepted,
+  };
+}
+
+/** The survivor as evidence for `judge()`. */
+export function evidenceOf(survivor: Survivor): SurvivorLog {
+  const { logDamage, promised, chosenThrough, cutThrough, state } = survivor;
+  const intact = logDamage === null;
+  const bySlot = new Map<Slot, ConfigurationAt>();
+  for (const at of [...survivor.configurations, ...(state?.configurations ?? [])]) bySlot.set(at.slot, at);
+  return {
+    identity: survivor.identity ?? { replicaId: 0, incarnation: '' },
+    intact,
+    promised,
+    // Entries are removed only after they were applied, so they were chosen, even if the state was lost
+    // later.
+    knownThrough: Math.max(intact ? Math.max(chosenThrough, cutThrough) : 0, state?.appliedThrough ?? 0),
+    claimedThrough: chosenThrough,
+    configurations: [...bySlot.values()],
+    accepted: survivor.accepted,
+  };
+}
+
+type SurvivorLogFields = Pick<
+  Survivor,
+  'identity' | 'logDamage' | 'promised' | 'chosenThrough' | 'cutThrough' | 'configurations' | 'accepted'
+>;
+
+/** Null if the file is missing or damaged. */
+function readIdentity(copy: string): DirectoryIdentity | null {
+  const text = readText(copy, 'identity.json');
+  try {
+    return text === null ? null : decodeIdentity(text);
+  } catch {
+    return null;
+  }
+}
+
+async function inspectLog(
+  copy: string,
+  file: DirectoryIdentity | null,
+  waitOptions: DiskWaitOptions,
+): Promise<SurvivorLogFields> {
+  const named = file === null ? null : { replicaId: file.replicaId, incarnation: file.incarnation };
+  const nothing = {
+    identity: named,
+    promised: ZERO_BALLOT,
+    chosenThrough: 0,
+    cutThrough: 0,
+    configurations: [],
+    accepted: [],
+  };
+  if (existsSync(join(copy, 'formatting')))
+    return { ...nothing, logDamage: 'the formatting of the directory was interrupted' };
+  if (!existsSync(join(copy, 'log'))) return { ...nothing, logDamage: 'log/ is missing' };
+  const condemned = readText(copy, 'log-condemned');
+  const damage = condemned ?? (await verifyInChild(copy, ['log'], waitOptions)).logDamage;
+  if (damage !== null) return { ...nothing, logDamage: damage };
+  const log = await openLog(copy);
+  await closed(log);
+  const { identity, promised, chosenThrough, cutThrough, configurations, accepted } = log.recovered;
+  const isForeign = named !== null && named.incarnation !== identity.incarnation;
+  const logDamage = isForeign ? 'log/ and identity.json were not formatted together' : null;
+  return { identity, logDamage, promised, chosenThrough, cutThrough, configurations, accepted };
+}
+
+async function inspectState(
+  copy: string,
+  waitOptions: DiskWaitOptions,
+): Promise<Pick<Survivor, 'state' | 'stateDamage'>> {
+  if (!existsSync(join(copy, 'state'))) return { state: null, stateDamage: null };
+  const stateDamage =
+    readText(copy, 'state-condemned') ??
+    (await verifyInChild(copy, ['state'], waitOptions, { task: 'records' })).stateDamage;
+  if (stateDamage !== null) return { state: null, stateDamage };
+  const store = await new FileDisk(copy).openState(false);
+  const { head } = await loadFrom(store, loadState);
+  await closed(store);
+  return { state: head, stateDamage: null };
+}
+
+function clusterOf(configurations: readonly ConfigurationAt[]): ClusterId {
+  return configurations[0]?.configuration.clusterId ?? '';
+}
+
+function readText(copy: string, name: string): string | null {
+  const path = join(copy, name);
+  return existsSync(path) ? readFileSync(path, 'utf8') : null;
+}

@@ -1,0 +1,139 @@
+/**
+ * Makes a private copy of a data directory. LevelDB writes when it opens a database, so recovery never opens the
+ * original. Instead it takes the lock that a replica would hold, and copies the files.
+ *
+ * To take the lock, it opens a separate database whose LOCK is a symbolic link to the original's. LevelDB then locks
+ * the original file without changing its content or timestamp.
+ */
+import {
+  closeSync,
+  existsSync,
+  fstatSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeSync,
+} from 'node:fs';
+import { basename, join, resolve } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
+import { asStoreError, isUnreadable, LevelStore, readFully } from '@kvd/storage';
+import { probeDisk } from '@kvd/directory';
+import { RecoverError } from './recover-error.js';
+
+/** Options of a database that is only used as a lock. */
+const LOCK_OPTIONS = { createIfMissing: true, writeBufferBytes: 65_536, cacheBytes: 0, compression: false };
+const PARTS = ['log', 'state'] as const;
+const PIECE_BYTES = 1024 * 1024;
+const PAGE_BYTES = 4096;
+/** One of these must exist in the data directory of a replica. */
+const DATA_DIRECTORY_MARKERS = ['identity.json', 'acknowledged', ...PARTS];
+/** Large files that recovery does not need, and LOCK, because closing it would release our lock (POSIX). */
+const EXCLUDED = new Set(['reserve', 'set-aside', 'state-dropped', 'LOCK', 'LOG', 'LOG.old']);
+
+/**
+ * Copies `directory` to `target`, which must not exist. `reads` is called with each path before it is read.
+ * @throws RecoverError no-directory, locked, io; StoreError away: the disk cannot read anything
+ */
+export async function copyPrivately(
+  directory: string,
+  target: string,
+  reads: (path: string) => void = () => undefined,
+): Promise<void> {
+  const original = resolve(directory);
+  if (!DATA_DIRECTORY_MARKERS.some((name) => existsSync(join(original, name))))
+    throw new RecoverError('no-directory', `${directory} is not the data directory of a replica`);
+  mkdirSync(target, { recursive: true });
+  const locks: LevelStore[] = [];
+  try {
+    for (const part of PARTS) {
+      const lock = join(original, part, 'LOCK');
+      // Without the file, no process has the database open. Trying to lock it would create the file.
+      if (existsSync(lock)) locks.push(await holdLock(directory, lock, `${target}-${part}-lock`));
+    }
+    // Unreadable regions become zeros in the copy, provided the disk can read elsewhere. The original is never written.
+    const onGap = (): void => probeDisk(original, false);
+    for (const name of readdirSync(original))
+      await copyReadable(join(original, name), join(target, name), { reads, onGap });
+  } catch (error) {
+    if (error instanceof RecoverError || asStoreError(error).kind === 'away') throw error;
+    throw new RecoverError('io', `${directory} cannot be copied: ${messageOf(error)}`);
+  } finally {
+    for (const lock of locks) await new Promise<void>((done) => lock.close(() => done()));
+  }
+}
+
+interface CopyCallbacks {
+  readonly reads: (path: string) => void;
+  /** Called for an unreadable region. */
+  readonly onGap: () => void;
+}
+
+/** Copies files, directories, and the targets of links. */
+async function copyReadable(from: string, to: string, callbacks: CopyCallbacks): Promise<void> {
+  if (EXCLUDED.has(basename(from))) return;
+  callbacks.reads(from);
+  const info = statSync(from);
+  if (info.isDirectory()) {
+    mkdirSync(to);
+    for (const name of readdirSync(from)) await copyReadable(join(from, name), join(to, name), callbacks);
+  } else if (info.isFile()) await copyFile(from, to, callbacks);
+}
+
+async function copyFile(from: string, to: string, callbacks: CopyCallbacks): Promise<void> {
+  const source = openSync(from, 'r');
+  const target = openSync(to, 'wx');
+  const piece = Buffer.allocUnsafeSlow(PIECE_BYTES);
+  try {
+    for (let position = 0, length = piece.length; length === piece.length; position += length) {
+      length = readSalvaging(source, piece, position, callbacks);
+      writeSync(target, piece, 0, length);
+      // Yield to the event loop, so that timers can fire.
+      await setImmediate();
+    }
+  } finally {
+    closeSync(source);
+    closeSync(target);
+  }
+}
+
+/** Like readFully(). If part of the range is unreadable, reads page by page and fills unreadable pages with zeros. */
+function readSalvaging(file: number, piece: Buffer, position: number, { onGap }: CopyCallbacks): number {
+  try {
+    return readFully(file, piece, position);
+  } catch (error) {
+    if (!isUnreadable(error)) throw error;
+  }
+  onGap();
+  const length = Math.min(piece.length, fstatSync(file).size - position);
+  for (let start = 0; start < length; start += PAGE_BYTES) {
+    const page = piece.subarray(start, Math.min(start + PAGE_BYTES, length));
+    try {
+      readFully(file, page, position + start);
+    } catch (error) {
+      if (!isUnreadable(error)) throw error;
+      page.fill(0);
+    }
+  }
+  return length;
+}
+
+async function holdLock(directory: string, lock: string, lockDirectory: string): Promise<LevelStore> {
+  // An earlier attempt may have left one behind.
+  rmSync(lockDirectory, { recursive: true, force: true });
+  mkdirSync(lockDirectory);
+  symlinkSync(lock, join(lockDirectory, 'LOCK'));
+  try {
+    return await LevelStore.open(lockDirectory, LOCK_OPTIONS);
+  } catch (error) {
+    const { kind, message } = asStoreError(error);
+    if (kind === 'locked') throw new RecoverError('locked', `${directory} is in use by another process`);
+    throw new RecoverError('io', `${directory} cannot be locked: ${message}`);
+  }
+}
+
+function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}

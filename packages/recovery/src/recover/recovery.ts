@@ -1,0 +1,211 @@
+/**
+ * Disaster recovery after quorum loss: builds a plan from the data directories of the surviving replicas and, on
+ * request, a new cluster. The originals are read once, under their locks, and are never opened as databases or written
+ * (private-copy.ts).
+ */
+import { levelOf } from '@kvd/paxos';
+import { randomBytes } from 'node:crypto';
+import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { asPromise, closed } from '@kvd/storage';
+import { type SeededCluster, type SeedMember, seedDirectories } from '../seed/seed-directories.js';
+import { SLOT_STEP } from '../seed/seed-state.js';
+import { salvageOne, withoutDamagedHistory } from './damaged-states.js';
+import { deleteKeys } from './delete-keys.js';
+import { evidenceOf, inspect, type Survivor, withSalvage } from './inspect.js';
+import type { DiskWaitOptions } from '@kvd/directory';
+import { copyInChild } from './inspect-child.js';
+import { type LogAnalysis, judge } from './log-analysis.js';
+import { describePlan, type RecoveryPlan } from './plan.js';
+import { RecoverError } from './recover-error.js';
+import { baseOf, type RecoveryReplayResult, lastReachableSlot, replay } from './replay.js';
+import { CommandSkipper, type SkipRequest } from './skipped-commands.js';
+
+export interface RecoveryOptions extends DiskWaitOptions {
+  /**
+   * Directory for the private copies, which are as large as the originals. Default: the system's temporary directory.
+   */
+  readonly scratch?: string;
+  /** The commands to skip. Default: none. */
+  readonly skip?: readonly SkipRequest[];
+}
+
+export interface NewCluster {
+  /** An empty or new directory, in which the members' data directories are created. */
+  readonly directory: string;
+  readonly members: readonly SeedMember[];
+  readonly revisionStep: number;
+  /** Keys to delete from the recovered state before the new cluster is created. Default: none. */
+  readonly deleteKeys?: readonly Uint8Array[];
+}
+
+export interface Recovery {
+  readonly plan: RecoveryPlan;
+  /**
+   * Creates the new cluster.
+   * @throws RecoverError unrecoverable, apply-failed, bad-key; BackupError, StoreError as for seedDirectories
+   */
+  seed(cluster: NewCluster): Promise<SeededCluster>;
+  /** Removes the private copies. */
+  close(): Promise<void>;
+}
+
+/**
+ * @throws RecoverError a directory cannot be used, the directories do not belong together, or `skip` does not match
+ *   them
+ */
+export async function openRecovery(
+  directories: readonly string[],
+  { scratch = tmpdir(), skip = [], ...waitOptions }: RecoveryOptions = {},
+): Promise<Recovery> {
+  rejectDuplicatePaths(directories);
+  const scratchPath = mkdtempSync(join(scratch, 'kvd-recover-'));
+  let replayed: RecoveryReplayResult | null = null;
+  const close = async (): Promise<void> => {
+    if (replayed !== null) await closed(replayed.state);
+    rmSync(scratchPath, { recursive: true, force: true });
+  };
+  try {
+    const { survivors, judgement } = await analyzeAll(
+      await inspectAll(directories, scratchPath, waitOptions),
+      waitOptions,
+    );
+    const skipper = new CommandSkipper(skip);
+    replayed =
+      (await replayIfPossible(survivors, judgement, scratchPath, skipper)) ?? (await salvageOne(survivors));
+    skipper.checkAllReached(replayed?.baseSlot ?? 0, replayed?.state.appliedThrough ?? 0);
+    const plan = describePlan(survivors, judgement, replayed, skipper.skipped);
+    return { plan, seed: (cluster) => seed(plan, replayed, cluster), close };
+  } catch (error) {
+    await close();
+    throw error;
+  }
+}
+
+async function inspectAll(
+  directories: readonly string[],
+  scratchPath: string,
+  waitOptions: DiskWaitOptions,
+): Promise<Survivor[]> {
+  const found: Survivor[] = [];
+  for (const [index, directory] of directories.entries()) {
+    const copy = join(scratchPath, String(index + 1));
+    await copyInChild(directory, copy, waitOptions);
+    found.push(await inspect(directory, copy, waitOptions));
+  }
+  // From a damaged log, only the entries above this slot are needed.
+  const knownThrough = Math.max(0, ...found.map((survivor) => evidenceOf(survivor).knownThrough));
+  const survivors: Survivor[] = [];
+  for (const survivor of found) survivors.push(await withSalvage(survivor, knownThrough + 1, waitOptions));
+  rejectMismatchedSurvivors(survivors);
+  return survivors;
+}
+
+interface AnalyzedSurvivors {
+  readonly survivors: readonly Survivor[];
+  readonly judgement: LogAnalysis;
+}
+
+/** Analyzes the logs. Examines damaged states if no intact one can be replayed up to the last known slot. */
+async function analyzeAll(
+  found: readonly Survivor[],
+  waitOptions: DiskWaitOptions,
+): Promise<AnalyzedSurvivors> {
+  const judgement = judge(found.map(evidenceOf));
+  const through = lastReachableSlot(baseOf(found, judgement)?.state?.appliedThrough ?? 0, found, judgement);
+  if (through > 0 && through >= judgement.knownThrough) return { survivors: found, judgement };
+  const survivors = await withoutDamagedHistory(found, waitOptions);
+  return { survivors, judgement: judge(survivors.map(evidenceOf)) };
+}
+
+function rejectDuplicatePaths(directories: readonly string[]): void {
+  const seen = new Set<string>();
+  for (const directory of directories) {
+    const path = realPath(directory);
+    if (seen.has(path)) throw new RecoverError('twice', `${directory} is given twice`);
+    seen.add(path);
+  }
+}
+
+function realPath(directory: string): string {
+  try {
+    return realpathSync(directory);
+  } catch {
+    return resolve(directory);
+  }
+}
+
+/**
+ * Rejects directories of different clusters, and two directories of the same incarnation: one of those is older and
+ * lacks later promises.
+ */
+function rejectMismatchedSurvivors(survivors: readonly Survivor[]): void {
+  const named = survivors.filter(({ clusterId }) => clusterId !== '');
+  const other = named.find(({ clusterId }) => clusterId !== named[0]?.clusterId);
+  if (other !== undefined) {
+    const [first] = named;
+    throw new RecoverError(
+      'other-cluster',
+      `${first?.directory} belongs to cluster ${first?.clusterId}, ${other.directory} to ${other.clusterId}`,
+    );
+  }
+  const owners = new Map<string, string>();
+  for (const { identity, directory } of survivors) {
+    if (identity === null) continue;
+    const name = `replica ${identity.replicaId}, incarnation ${identity.incarnation}`;
+    const owner = owners.get(name);
+    if (owner !== undefined)
+      throw new RecoverError(
+        'twice',
+        `${owner} and ${directory} both belong to ${name}: give only the newer one`,
+      );
+    owners.set(name, directory);
+  }
+}
+
+async function replayIfPossible(
+  survivors: readonly Survivor[],
+  judgement: LogAnalysis,
+  scratchPath: string,
+  skipper: CommandSkipper,
+): Promise<RecoveryReplayResult | null> {
+  try {
+    return await replay(survivors, judgement, scratchPath, skipper);
+  } catch (error) {
+    if (error instanceof RecoverError && error.kind === 'unrecoverable') return null;
+    throw error;
+  }
+}
+
+async function seed(
+  plan: RecoveryPlan,
+  replayed: RecoveryReplayResult | null,
+  { directory, members, revisionStep, deleteKeys: keys = [] }: NewCluster,
+): Promise<SeededCluster> {
+  if (replayed === null)
+    throw new RecoverError('unrecoverable', 'no state was recovered, so no new cluster can be made');
+  const failing = plan.skipped.find(({ isRequested }) => !isRequested);
+  if (failing !== undefined)
+    throw new RecoverError(
+      'apply-failed',
+      `${failing.slot}:${failing.part} cannot be applied. kvctl recover plan shows why, and the --skip options that leave it out`,
+    );
+  const { state } = replayed;
+  await deleteKeys(state, keys);
+  const snapshot = await asPromise<Parameters<typeof seedDirectories>[1]['snapshot']>((done) =>
+    state.openFlushed('present', done),
+  );
+  return seedDirectories(directory, {
+    clusterId: randomBytes(16).toString('hex'),
+    members,
+    // Sessions and leases are identified by log positions. The lost members may have used positions above the known
+    // slots.
+    slot: Math.max(state.appliedThrough, plan.knownThrough) + SLOT_STEP,
+    snapshot,
+    revisionStep,
+    alpha: plan.alpha,
+    acceptQuorum: 0,
+    level: levelOf(state.configurations.at(-1)?.configuration),
+  });
+}

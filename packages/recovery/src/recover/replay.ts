@@ -1,0 +1,181 @@
+/**
+ * Builds the recovered state. It starts from the survivor's state that the logs can be replayed furthest from, and
+ * applies the chosen and kept slots to it (log-analysis.ts). It works on private copies, using KvState as a replica does.
+ */
+import type { LogEntry, Slot } from '@kvd/paxos';
+import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { decodeBatch } from '@kvd/replica';
+import { DEFAULT_STATE_OPTIONS, flushOffline, type KvState } from '@kvd/state';
+import { asPromise, closed, damaged, type OrderedLogStore } from '@kvd/storage';
+import { createState, openLog, openState } from './copies.js';
+import type { Survivor } from './inspect.js';
+import type { LogAnalysis } from './log-analysis.js';
+import { RecoverError } from './recover-error.js';
+import type { SalvagedState } from './salvage-state.js';
+import type { CommandSkipper } from './skipped-commands.js';
+
+/** Number of changed keys after which the state is flushed. */
+const FLUSH_KEYS = 1000;
+/** Number of slots that are searched backwards for a batch with a timestamp. */
+const TIME_SLOTS = 64;
+
+export interface SalvagedFrom extends SalvagedState {
+  /** The data directory that the damaged state came from. */
+  readonly directory: string;
+}
+
+export interface RecoveryReplayResult {
+  readonly state: KvState;
+  /** The survivor whose state the replay started from; null if it started at slot 1. */
+  readonly base: Survivor | null;
+  readonly baseSlot: Slot;
+  /** The revision after each slot, from knownThrough on. If the state ends earlier, after its last slot. */
+  readonly revisions: ReadonlyMap<Slot, number>;
+  /** When the last batch through knownThrough was proposed; null if no log has it any more. */
+  readonly wallMs: number | null;
+  /** What is missing in the state, if it was salvaged from a damaged one; null if it is complete. */
+  readonly salvaged: SalvagedFrom | null;
+}
+
+/** The last slot that a state at `appliedThrough` can reach by replaying the logs. */
+export function lastReachableSlot(
+  appliedThrough: Slot,
+  survivors: readonly Survivor[],
+  analysis: LogAnalysis,
+): Slot {
+  let reach = appliedThrough;
+  for (;;) {
+    const next = logFor(survivors, reach + 1);
+    if (next === undefined) break;
+    reach = next.chosenThrough;
+  }
+  return reach < analysis.knownThrough ? reach : Math.max(reach, analysis.keepThrough);
+}
+
+/**
+ * The survivor to start from: the one whose state can be replayed furthest, with ties going to the most recent state.
+ * Null means an empty state.
+ */
+export function baseOf(survivors: readonly Survivor[], analysis: LogAnalysis): Survivor | null {
+  const slotOf = (survivor: Survivor | null): Slot => survivor?.state?.appliedThrough ?? 0;
+  const candidates = [null, ...survivors.filter(({ state }) => state !== null)];
+  const reach = (survivor: Survivor | null): Slot => lastReachableSlot(slotOf(survivor), survivors, analysis);
+  return candidates.reduce((best, next) => {
+    const order = reach(next) - reach(best);
+    return order > 0 || (order === 0 && slotOf(next) > slotOf(best)) ? next : best;
+  }, null);
+}
+
+/**
+ * The caller must close the state.
+ * @throws RecoverError unrecoverable: there is no state, and no log that goes back to slot 1; also the errors of
+ *   CommandSkipper.apply
+ */
+export async function replay(
+  survivors: readonly Survivor[],
+  analysis: LogAnalysis,
+  scratch: string,
+  skipper: CommandSkipper,
+): Promise<RecoveryReplayResult> {
+  const base = baseOf(survivors, analysis);
+  const baseSlot = base?.state?.appliedThrough ?? 0;
+  const through = lastReachableSlot(baseSlot, survivors, analysis);
+  if (through === 0)
+    throw new RecoverError(
+      'unrecoverable',
+      'no survivor has a sound state, or a log that goes back to its beginning',
+    );
+  const options = { ...DEFAULT_STATE_OPTIONS, isSkipped: skipper.isSkipped };
+  const state =
+    base === null ? await createState(scratch, options) : await openState(base.stateCopy, options);
+  const logs = new SurvivorLogs();
+  try {
+    const revisions = new Map<Slot, number>();
+    const note = (): void => {
+      if (state.appliedThrough >= Math.min(analysis.knownThrough, through))
+        revisions.set(state.appliedThrough, state.revision);
+    };
+    note();
+    while (state.appliedThrough < through) {
+      const page = await nextEntries(logs, survivors, analysis, state.appliedThrough + 1);
+      for (const entry of page) {
+        if (!(await skipper.apply(state, entry))) break;
+        if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
+        note();
+      }
+    }
+    await flushOffline(state);
+    const wallMs = await lastWallMs(logs, survivors, analysis.knownThrough);
+    return { state, base, baseSlot, revisions, wallMs, salvaged: null };
+  } catch (error) {
+    await closed(state);
+    throw error;
+  } finally {
+    await logs.close();
+  }
+}
+
+/** A survivor whose verified log contains the slot and records it as chosen. */
+function logFor(survivors: readonly Survivor[], slot: Slot): Survivor | undefined {
+  return survivors.find(
+    ({ logDamage, cutThrough, chosenThrough }) =>
+      logDamage === null && cutThrough < slot && slot <= chosenThrough,
+  );
+}
+
+async function nextEntries(
+  logs: SurvivorLogs,
+  survivors: readonly Survivor[],
+  analysis: LogAnalysis,
+  slot: Slot,
+): Promise<readonly LogEntry[]> {
+  const survivor = logFor(survivors, slot);
+  if (survivor !== undefined) return logs.read(survivor, slot, survivor.chosenThrough);
+  const entry = analysis.slots[slot - analysis.knownThrough - 1]?.entry;
+  if (!entry) throw damaged(`slot ${slot} is out of reach`);
+  return [entry];
+}
+
+/** The logs of the private copies. Each is opened when it is first read. */
+class SurvivorLogs {
+  private readonly open = new Map<Survivor, OrderedLogStore>();
+
+  async read(survivor: Survivor, from: Slot, through: Slot): Promise<readonly LogEntry[]> {
+    const log = this.open.get(survivor) ?? (await openLog(survivor.copy));
+    this.open.set(survivor, log);
+    const entries = await asPromise<LogEntry[]>((done) => log.read(from, through, PAGE_BYTES_MAX, done));
+    if (entries.length === 0) throw damaged(`slot ${from} is missing in the log of ${survivor.directory}`);
+    return entries;
+  }
+
+  async close(): Promise<void> {
+    for (const log of this.open.values()) await closed(log);
+  }
+}
+
+async function lastWallMs(
+  logs: SurvivorLogs,
+  survivors: readonly Survivor[],
+  through: Slot,
+): Promise<number | null> {
+  const survivor = logFor(survivors, through);
+  if (survivor === undefined) return null;
+  let from = Math.max(survivor.cutThrough + 1, through - TIME_SLOTS + 1);
+  let wallMs: number | null = null;
+  while (from <= through) {
+    const page = await logs.read(survivor, from, through);
+    for (const { value } of page) if (value.type === 'batch') wallMs = wallMsOf(value.bytes);
+    from += page.length;
+  }
+  return wallMs;
+}
+
+/** Reads a batch's timestamp without decoding its commands, which may be why applying fails. 0 if it is not a batch. */
+function wallMsOf(bytes: Uint8Array): number {
+  try {
+    return decodeBatch(bytes).wallMs;
+  } catch (error) {
+    if (error instanceof KvdError) return 0;
+    throw error;
+  }
+}

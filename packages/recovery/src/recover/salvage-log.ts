@@ -1,0 +1,101 @@
+/**
+ * Salvages a log that failed verification. Each record has a checksum, so a readable record is valid evidence of what
+ * was once written. Damaged records are skipped. A missing record proves nothing (log-analysis.ts).
+ */
+import type { Ballot, ConfigurationAt, Identity, LogEntry, Slot } from '@kvd/paxos';
+import type { Done } from '@kvd/replica';
+import {
+  CONFIGURATIONS_KEY,
+  entryKey,
+  forEachPair,
+  HEAD_KEY,
+  IDENTITY_KEY,
+  keyBytes,
+  keyText,
+  type OrderedStore,
+  type StoredLogHead,
+  unseal,
+  unsealConfigurations,
+  unsealEntry,
+  unsealHead,
+  unsealIdentity,
+  type WalFile,
+  writesIn,
+} from '@kvd/storage';
+
+export interface SalvagedLog {
+  readonly identity: Identity | null;
+  readonly promised: Ballot | null;
+  readonly chosenThrough: Slot;
+  readonly configurations: readonly ConfigurationAt[];
+}
+
+/**
+ * The WAL records that are newer than those readable in the database, by key string. They are not written to the
+ * database, because a damaged one may reject writes. Without a head, the WAL file may also contain writes from earlier
+ * rounds of its reuse.
+ */
+function newerWalRecords(store: OrderedStore, file: WalFile): Map<string, Buffer> {
+  const markerOf = (key: Buffer): number => orNull(() => unseal(key, store.get(key) as Buffer).marker) ?? 0;
+  const later = new Map<string, Buffer>();
+  for (const [number, ops] of orNull(() => writesIn(file.read() ?? Buffer.of(), markerOf(HEAD_KEY))) ?? [])
+    for (const { key, value } of ops ?? [])
+      if (value !== null && number > markerOf(key)) later.set(keyText(key), value);
+  return later;
+}
+
+/** `onEntry` receives the readable entries from `fromSlot` on, in order. A disk error may end the scan early. */
+export function salvageLog(
+  store: OrderedStore,
+  file: WalFile,
+  fromSlot: Slot,
+  onEntry: (entry: LogEntry) => void,
+  done: Done<SalvagedLog>,
+): void {
+  const later = newerWalRecords(store, file);
+  const tryRead = <T>(key: Buffer, read: (record: Buffer) => T): T | null =>
+    orNull(() => {
+      const record = later.get(keyText(key)) ?? store.get(key);
+      return record === undefined ? null : read(record);
+    });
+  const head = tryRead<StoredLogHead>(HEAD_KEY, (record) => unsealHead(record).head);
+  const identity = tryRead(IDENTITY_KEY, (record) => unsealIdentity(record).identity);
+  const list = tryRead(CONFIGURATIONS_KEY, (record) => unsealConfigurations(record).configurations);
+  const found: SalvagedLog = {
+    identity,
+    promised: head?.promised ?? null,
+    chosenThrough: head?.chosenThrough ?? 0,
+    configurations: list ?? [],
+  };
+  const range = { gte: entryKey(fromSlot), lt: entryKey(Number.MAX_SAFE_INTEGER) };
+  const emitEntry = (key: Buffer, record: Buffer): void => {
+    const entry = orNull(() => unsealEntry(key, record).entry);
+    if (entry !== null) onEntry(entry);
+  };
+  const waiting = [...later.keys()].filter((key) => key >= keyText(range.gte)).sort();
+  const emitWalEntriesBefore = (end: Buffer): void => {
+    for (let key = waiting[0]; key !== undefined && key < keyText(end); key = waiting[0]) {
+      waiting.shift();
+      emitEntry(keyBytes(key), later.get(key) as Buffer);
+    }
+  };
+  forEachPair(
+    store.range(range),
+    ([key, record]) => {
+      emitWalEntriesBefore(key);
+      if (!later.has(keyText(key))) emitEntry(key, record);
+    },
+    () => {
+      emitWalEntriesBefore(range.lt);
+      done(null, found);
+    },
+  );
+}
+
+function orNull<T>(read: () => T | null): T | null {
+  try {
+    return read();
+  } catch {
+    return null;
+  }
+}

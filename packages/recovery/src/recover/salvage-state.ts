@@ -1,0 +1,276 @@
+/**
+ * Builds a new state from the intact records of a damaged one (extract-records.ts).
+ *
+ * If the content hash in its head shows that all current records are there, only the history was damaged, and the new
+ * state is as good as an intact one. Otherwise records are missing, and each record that is kept must be valid on its
+ * own:
+ *
+ * - A **key** is kept if its record is intact and no later change to it is known. If the newer record is lost, LevelDB
+ *   may return the previous one, or a deleted key. The history reveals this, as far back as it goes.
+ * - A **lease** gets its full TTL again. If its record is lost, it counts as expired, and its keys are removed as
+ *   usual.
+ * - The keys charged to each **token** are recounted.
+ * - An **idempotency key** is kept with its result.
+ * - A **journal** continues far above all known sequence numbers (journals.ts), since its last one may be lost.
+ * - All **sessions** are ended. If one of their results were missing, a retry would be applied twice, and that cannot
+ *   be ruled out. A client that uses such a session is notified that it has ended.
+ */
+import { levelOf, type Slot } from '@kvd/paxos';
+import { type ClusterMs, JOURNALS_LEVEL, type Revision } from '@kvd/protocol';
+import {
+  decodeRevisions,
+  emptyHead,
+  FLUSHES_END,
+  flushKey,
+  GENERATION_MAX,
+  generationOf,
+  generationRanges,
+  IdempotencyTable,
+  JournalTable,
+  KIND_IDEMPOTENCY,
+  KIND_JOURNAL,
+  KIND_KEY,
+  KIND_LEASE,
+  KIND_REVISION,
+  KIND_RIGHTS,
+  leaseOf,
+  LeaseTable,
+  modRevisionOf,
+  numberIn,
+  PREFIX_BYTES,
+  presentRange,
+  readLease,
+  RightsTable,
+  STATE_HEAD_KEY,
+  type StateHead,
+  stateKey,
+  StateRecords,
+  unsealFlush,
+  unsealStateHead,
+  userKey,
+} from '@kvd/state';
+import { keyBytes, keyText, type OrderedStore, type Pair, StoreError, unseal } from '@kvd/storage';
+import { withoutHistory } from '../seed/seed-state.js';
+import { type StateBuilder, writeState } from './state-builder.js';
+import { pairsIn, unreadableKey, unreadableRange } from './extract-records.js';
+
+/** A number above this comes from a key that a client wrote directly. No journal has to continue above it. */
+const NUMBER_MAX = 10 ** 14;
+/** Maximum number of lost keys that are listed. The others are only counted. */
+const LISTED_LOST_KEYS_MAX = 1000;
+
+export interface SalvagedState {
+  readonly head: StateHead;
+  /** Number of keys that the damaged state had; null if its head is lost. */
+  readonly keysBefore: number | null;
+  /** Number of keys that are known to be lost. */
+  readonly lost: number;
+  /** The first of them. */
+  readonly lostKeys: readonly Uint8Array[];
+}
+
+/** Writes a state into `directory` if only the history is damaged; returns null otherwise. */
+export async function copyPresent(sifted: OrderedStore, directory: string): Promise<StateHead | null> {
+  const head = headOf(sifted);
+  if (head === null || !(await hasAllOf(sifted, head))) return null;
+  return writeState(directory, async (state) => {
+    for await (const pair of pairsIn(sifted, presentRange(head.generation)))
+      await state.add(...logical(pair));
+    // The leader is kept, because later slots in the logs may hold batches from a leader that it has superseded.
+    return { ...withoutHistory(head), leader: head.leader };
+  });
+}
+
+async function hasAllOf(sifted: OrderedStore, head: StateHead): Promise<boolean> {
+  const records = new StateRecords();
+  try {
+    for await (const pair of pairsIn(sifted, presentRange(head.generation))) records.add(...logical(pair));
+    records.finish();
+    records.checkPresent(head);
+    return true;
+  } catch (error) {
+    if (error instanceof StoreError && error.kind === 'damaged') return false;
+    throw error;
+  }
+}
+
+/** Writes a state into `directory` from the undamaged records; returns null if there is no key among them. */
+export async function salvageState(sifted: OrderedStore, directory: string): Promise<SalvagedState | null> {
+  const before = headOf(sifted);
+  const salvage = new Salvage(sifted, before, before?.generation ?? (await fullestGeneration(sifted)));
+  const head = await writeState(directory, (state) => salvage.fill(state));
+  if (head.keys === 0) return null;
+  const { lost } = salvage;
+  const lostKeys = [...lost].sort().slice(0, LISTED_LOST_KEYS_MAX).map(keyBytes);
+  // The head of an earlier flush does not give the final number of keys.
+  const isLast = before !== null && before.appliedThrough === head.appliedThrough;
+  return { head, keysBefore: isLast ? before.keys : null, lost: lost.size, lostKeys };
+}
+
+class Salvage {
+  /** Key strings of the keys that are known to be lost. */
+  readonly lost = new Set<string>();
+  private changes: ReadonlyMap<string, Change> = new Map();
+  private readonly leases = new LeaseTable();
+  private readonly rights = new RightsTable();
+  private readonly journals = new JournalTable();
+  /** The highest sequence number among the remaining journal and queue entries. */
+  private highestNumber = 0;
+  private revision: Revision;
+
+  constructor(
+    private readonly sifted: OrderedStore,
+    private readonly before: StateHead | null,
+    private readonly generation: number,
+  ) {
+    this.revision = before?.revision ?? 0;
+  }
+
+  async fill(state: StateBuilder): Promise<StateHead> {
+    const { before, generation, leases } = this;
+    const latestMs = await this.keepIdempotency(state);
+    await this.keepPermissions(state);
+    const clusterMs = before?.clusterMs ?? latestMs;
+    for await (const pair of this.all(KIND_JOURNAL)) this.journals.load(...logical(pair));
+    for await (const pair of this.all(KIND_LEASE)) regrantLease(leases, pair, clusterMs);
+    this.changes = await lastChanges(this.all(KIND_REVISION));
+    await this.markExpectedKeysLost();
+    await this.keepKeys(state);
+    const level = levelOf(before?.configurations.at(-1)?.configuration);
+    // Without the head the cluster version is unknown, and the entries may be the only evidence of journals.
+    const isOnlyInKeys = before === null && this.highestNumber > 0;
+    if (level >= JOURNALS_LEVEL || this.journals.size > 0 || isOnlyInKeys)
+      this.journals.distrust(this.highestNumber);
+    for (const table of [leases, this.journals, this.rights])
+      for (const { key, value } of table.takeChanges(0)) if (value !== null) await state.add(key, value);
+    const { revision } = this;
+    return {
+      ...withoutHistory({ ...(before ?? emptyHead(generation)), revision }),
+      appliedThrough: Math.max(before?.appliedThrough ?? 0, await lastFlush(this.sifted)),
+      clusterMs,
+      // No other replica has this state, so the hash chain starts over.
+      runningHash: state.contentHash(),
+    };
+  }
+
+  /** Keeps the permissions. Without them, any client could read protected keys. */
+  private async keepPermissions(state: StateBuilder): Promise<void> {
+    const { rights } = this;
+    for await (const pair of this.all(KIND_RIGHTS)) {
+      rights.load(...logical(pair));
+      if (!RightsTable.isOfAccount(logical(pair)[0])) await state.add(...logical(pair));
+    }
+    rights.turnOnIfUsed();
+  }
+
+  /** Keeps the idempotency keys. Returns the time at which the newest one was stored. */
+  private async keepIdempotency(state: StateBuilder): Promise<ClusterMs> {
+    const table = new IdempotencyTable();
+    for await (const pair of this.all(KIND_IDEMPOTENCY)) {
+      if (table.isFull) break;
+      table.load(...logical(pair));
+      await state.add(...logical(pair));
+    }
+    table.loaded();
+    return table.latestMs;
+  }
+
+  /** Marks every key that should exist as lost. keepKeys then unmarks those that it finds. */
+  private async markExpectedKeysLost(): Promise<void> {
+    const { changes, lost } = this;
+    for (const [key, { revision, isDelete }] of changes) {
+      this.revision = Math.max(this.revision, revision);
+      if (!isDelete) lost.add(key);
+    }
+    for await (const [noted] of pairsIn(this.sifted, unreadableRange(this.generation))) {
+      const key = keyText(userKey(unreadableKey(noted)));
+      if (changes.get(key)?.isDelete !== true) lost.add(key);
+    }
+  }
+
+  private async keepKeys(state: StateBuilder): Promise<void> {
+    const { changes, leases, lost } = this;
+    const count = this.rights.accounts.countAnew();
+    for await (const pair of this.all(KIND_KEY)) {
+      const key = keyText(userKey(pair[0]));
+      const [name, record] = logical(pair);
+      const revision = modRevisionOf(record);
+      this.revision = Math.max(this.revision, revision);
+      if (revision < (changes.get(key)?.revision ?? 0)) continue;
+      const lease = leaseOf(record);
+      if (lease !== 0 && leases.get(lease) === undefined) {
+        lost.add(key);
+        continue;
+      }
+      leases.attach(lease, key);
+      const { number } = numberIn(key) ?? { number: 0 };
+      if (number <= NUMBER_MAX) this.highestNumber = Math.max(this.highestNumber, number);
+      lost.delete(key);
+      count(key, record);
+      await state.add(name, record);
+    }
+    this.rights.accounts.settle();
+  }
+
+  private all(kind: number): AsyncGenerator<Pair> {
+    const from = (of: number): Buffer => stateKey(this.generation, Buffer.of(of));
+    return pairsIn(this.sifted, { gte: from(kind), lt: from(kind + 1) });
+  }
+}
+
+/** Key and record as StateRecords takes them. */
+const logical = ([key, record]: Pair): [logical: Buffer, record: Buffer] => [
+  key.subarray(PREFIX_BYTES),
+  record,
+];
+
+function headOf(sifted: OrderedStore): StateHead | null {
+  const record = sifted.get(STATE_HEAD_KEY);
+  return record === undefined ? null : unsealStateHead(record).head;
+}
+
+interface Change {
+  readonly revision: Revision;
+  readonly isDelete: boolean;
+}
+
+/** The last known change of each key, by key string. */
+async function lastChanges(revisions: AsyncIterable<Pair>): Promise<Map<string, Change>> {
+  const changes = new Map<string, Change>();
+  for await (const pair of revisions) {
+    const [name, record] = logical(pair);
+    for (const { revision, events } of decodeRevisions(name, unseal(name, record).body))
+      for (const { key, kind } of events) changes.set(key, { revision, isDelete: kind === 'delete' });
+  }
+  return changes;
+}
+
+function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
+  const [name, record] = logical(pair);
+  const read = new LeaseTable();
+  read.loadLease(name, record);
+  const lease = read.get(readLease(name, 1));
+  if (lease === undefined) return;
+  const { id, leaseId, ttlMs, owner } = lease;
+  leases.grant(leaseId === undefined ? { id } : { id, leaseId }, { ttlMs, expiresMs: now + ttlMs, owner });
+}
+
+/**
+ * The generation with the most keys. Without the head it is unknown which generation is current, but those of a
+ * snapshot install hold fewer keys.
+ */
+async function fullestGeneration(sifted: OrderedStore): Promise<number> {
+  const keys = new Map<number, number>();
+  for (const range of generationRanges(0, GENERATION_MAX))
+    for await (const [key] of pairsIn(sifted, range))
+      if (key[PREFIX_BYTES] === KIND_KEY) keys.set(generationOf(key), (keys.get(generationOf(key)) ?? 0) + 1);
+  const [fullest] = [...keys].sort(([, a], [, b]) => b - a);
+  return fullest?.[0] ?? 0;
+}
+
+/** The last slot of the latest flush whose marker can be read; 0 if there is none. */
+async function lastFlush(sifted: OrderedStore): Promise<Slot> {
+  const flushes = { gte: flushKey(0), lt: FLUSHES_END, reverse: true };
+  for await (const [key, record] of pairsIn(sifted, flushes, 1)) return unsealFlush(key, record);
+  return 0;
+}

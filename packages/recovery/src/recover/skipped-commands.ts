@@ -1,0 +1,216 @@
+/**
+ * Replays slots while skipping the commands that fail to apply (APPLY-FAILURES, "Skipping a command"). It finds all of
+ * them in one replay, so that the plan can list them. A new cluster is created only if the operator has asked to skip
+ * each one.
+ */
+import type { LogEntry, Slot, Value } from '@kvd/paxos';
+import {
+  type Command,
+  decodeCommand,
+  encodeCommand,
+  type JsonFields,
+  NO_TOKEN,
+  peekCommand,
+  splitToken,
+} from '@kvd/protocol';
+import { ApplyError, type ApplyFailure, decodeBatch, encodeBatch } from '@kvd/replica';
+import { asPromise } from '@kvd/storage';
+import { applyOffline, describeLoggedCommand, flushOffline, type KvState } from '@kvd/state';
+import { RecoverError } from './recover-error.js';
+
+/** A command by its index in the batch, or the step by which the batch advances the cluster clock. */
+export type SlotPart = number | 'clock';
+
+/** What the operator asks to skip. `failing` stands for everything that fails in this replay. */
+export type SkipRequest = { readonly slot: Slot; readonly part: SlotPart } | 'failing';
+
+export interface SkippedCommand {
+  readonly slot: Slot;
+  readonly part: SlotPart;
+  /** Its type, keys and author. Null for the clock. */
+  readonly command: JsonFields | null;
+  /** What it threw in this replay. Null if it was skipped on request, without being tried. */
+  readonly failure: ApplyFailure | null;
+  /** False if it failed and the operator has not asked to skip it. */
+  readonly isRequested: boolean;
+  /** The revision before its slot. */
+  readonly afterRevision: number;
+}
+
+const NO_COMMAND = new Uint8Array(0);
+
+export class CommandSkipper {
+  /** The parts to skip in each slot, with their failures. */
+  private readonly parts = new Map<Slot, Map<SlotPart, ApplyFailure | null>>();
+  private readonly done = new Map<Slot, readonly SkippedCommand[]>();
+  /** The slot that failed, and is examined when the replay reaches it again; 0 if none. */
+  private suspect: Slot = 0;
+
+  constructor(private readonly requests: readonly SkipRequest[]) {
+    for (const request of requests)
+      if (request !== 'failing') this.partsOf(request.slot).set(request.part, null);
+  }
+
+  /** What was skipped, in the order of the log. */
+  get skipped(): readonly SkippedCommand[] {
+    return [...this.done.values()].flat();
+  }
+
+  /** For KvStateOptions.isSkipped. */
+  readonly isSkipped = (slot: Slot, index: number): boolean => this.parts.get(slot)?.has(index) ?? false;
+
+  /**
+   * Applies the next entry. Returns false if it failed: the state is then back at its last flush, and the caller replays
+   * from there.
+   * @throws RecoverError apply-failed: no skip helps; bad-skip: the slot has no such command
+   */
+  async apply(state: KvState, entry: LogEntry): Promise<boolean> {
+    const afterRevision = state.revision;
+    this.checkRequests(entry);
+    if (entry.slot === this.suspect) await this.skipUntilItApplies(state, entry);
+    else if ((await this.attempt(state, entry)) !== null) {
+      this.suspect = entry.slot;
+      return false;
+    }
+    this.record(state, entry, afterRevision);
+    return true;
+  }
+
+  /** @throws RecoverError bad-skip: a requested slot has not been replayed */
+  checkAllReached(baseSlot: Slot, lastSlot: Slot): void {
+    const slot = [...this.parts.keys()].find((each) => !this.done.has(each));
+    if (slot === undefined) return;
+    const why =
+      slot <= baseSlot
+        ? `the recovery starts from a state at slot ${baseSlot}, which has applied it already; recover without this --skip`
+        : `the logs can be replayed only through slot ${lastSlot}`;
+    throw new RecoverError('bad-skip', `nothing can be skipped in slot ${slot}: ${why}`);
+  }
+
+  private async skipUntilItApplies(state: KvState, entry: LogEntry): Promise<void> {
+    // From now on, a reload goes back to just before this slot.
+    await flushOffline(state);
+    for (;;) {
+      const error = await this.attempt(state, entry);
+      if (error === null) return;
+      const part = error.failure.index ?? (await this.bisect(state, entry));
+      const parts = this.partsOf(entry.slot);
+      if (entry.value.type !== 'batch' || parts.has(part))
+        throw new RecoverError(
+          'apply-failed',
+          `${error.message} (${error.failure.details?.message}), and no --skip avoids that. Keep the directories and report the bug: a fixed release can start from them`,
+        );
+      parts.set(part, error.failure);
+    }
+  }
+
+  /** Finds the cause of a failure outside any command: the last command of the shortest prefix of the batch that fails. */
+  private async bisect(state: KvState, entry: LogEntry): Promise<SlotPart> {
+    let longestGood = -1;
+    let shortestBad = commandsOf(entry.value).length;
+    while (shortestBad - longestGood > 1) {
+      const length = Math.floor((longestGood + shortestBad) / 2);
+      if ((await this.attempt(state, entry, length)) !== null) shortestBad = length;
+      else {
+        longestGood = length;
+        await reload(state);
+      }
+    }
+    return shortestBad === 0 ? 'clock' : shortestBad - 1;
+  }
+
+  /** Applies the first `length` commands, except skipped ones. After an apply failure it reloads the state. */
+  private async attempt(
+    state: KvState,
+    { slot, value }: LogEntry,
+    length = Number.POSITIVE_INFINITY,
+  ): Promise<ApplyError | null> {
+    const parts = this.parts.get(slot);
+    const isLeftOut = (part: SlotPart): boolean =>
+      (parts?.has(part) ?? false) || (part !== 'clock' && part >= length);
+    const isUnchanged = parts === undefined && length === Number.POSITIVE_INFINITY;
+    try {
+      await applyOffline(state, { slot, value: isUnchanged ? value : without(value, isLeftOut) });
+      return null;
+    } catch (error) {
+      if (!(error instanceof ApplyError)) throw error;
+      await reload(state);
+      return error;
+    }
+  }
+
+  private checkRequests({ slot, value }: LogEntry): void {
+    for (const part of this.parts.get(slot)?.keys() ?? []) {
+      const { length } = commandsOf(value);
+      if (length > 0 && (part === 'clock' || part < length)) continue;
+      const has = length === 0 ? 'no commands' : `only the commands 0 to ${length - 1}`;
+      throw new RecoverError('bad-skip', `${slot}:${part} cannot be skipped: slot ${slot} has ${has}`);
+    }
+  }
+
+  private record(state: KvState, { slot, value }: LogEntry, afterRevision: number): void {
+    const parts = this.parts.get(slot);
+    if (parts === undefined) return;
+    const commands = commandsOf(value);
+    const skipped = [...parts].map(([part, failure]) => ({
+      slot,
+      part,
+      command: part === 'clock' ? null : describeLoggedCommand(commands[part] ?? NO_COMMAND, state.rights),
+      failure,
+      isRequested: failure === null || this.requests.includes('failing'),
+      afterRevision,
+    }));
+    const rank = ({ part }: SkippedCommand): number => (part === 'clock' ? -1 : part);
+    this.done.set(
+      slot,
+      skipped.sort((a, b) => rank(a) - rank(b)),
+    );
+  }
+
+  private partsOf(slot: Slot): Map<SlotPart, ApplyFailure | null> {
+    const parts = this.parts.get(slot) ?? new Map();
+    this.parts.set(slot, parts);
+    return parts;
+  }
+}
+
+function reload(state: KvState): Promise<void> {
+  return asPromise<void>((done) => state.reload(done));
+}
+
+function commandsOf(value: Value): readonly Uint8Array[] {
+  return value.type === 'batch' ? decodeBatch(value.bytes).commands : [];
+}
+
+/** The batch with each skipped command replaced by a fence, so that all other commands keep their positions. */
+function without(value: Value, isLeftOut: (part: SlotPart) => boolean): Value {
+  if (value.type !== 'batch') return value;
+  const batch = decodeBatch(value.bytes);
+  const commands = batch.commands.map((command, index) => (isLeftOut(index) ? fenceFor(command) : command));
+  // The cluster clock never goes back, so 0 leaves it as it is.
+  const clusterMs = isLeftOut('clock') ? 0 : batch.clusterMs;
+  return { type: 'batch', bytes: encodeBatch({ ...batch, clusterMs, commands }) };
+}
+
+/** A command that prevents any retry of this one from being applied. It is sent with the same token. */
+function fenceFor(logged: Uint8Array): Uint8Array {
+  const { token, command } = splitToken(logged);
+  const request = outcomeRequestFor(command);
+  if (request === null) return NO_COMMAND;
+  const fence = encodeCommand(request);
+  return token === NO_TOKEN ? fence : encodeCommand({ type: 'asked', token, command: fence });
+}
+
+/**
+ * Null if retries of the command cannot be recognized. Only its head is decoded, because decoding the rest may fail.
+ */
+function outcomeRequestFor(command: Uint8Array): Command | null {
+  try {
+    const { type, session, sequence } = peekCommand(command);
+    const keyed = type === 'keyed' ? decodeCommand(command) : null;
+    if (keyed?.type === 'keyed') return { type: 'keyed-outcome', idempotencyKey: keyed.idempotencyKey };
+    return session > 0 && sequence > 0 ? { type: 'outcome', session, sequence } : null;
+  } catch {
+    return null;
+  }
+}

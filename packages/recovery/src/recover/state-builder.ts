@@ -1,0 +1,85 @@
+/** Builds a state from the records of another one, and computes its hashes. */
+import { closed, type Hash64, type OrderedStore, type StoreOp, writeAll } from '@kvd/storage';
+import { makeDirectory, openStateStore } from '@kvd/directory';
+import {
+  flushKey,
+  formatStateOps,
+  freshState,
+  sealFlush,
+  sealStateHead,
+  STATE_HEAD_KEY,
+  type StateHead,
+  stateKey,
+  StateRecords,
+} from '@kvd/state';
+
+const PAGE_RECORDS = 1024;
+const PAGE_BYTES = 1024 * 1024;
+
+/**
+ * Creates a state in `directory`, laid out as in a data directory. `fill` adds the records and returns the head; the
+ * content hash and the number of keys are filled in here. Returns the head as written.
+ * @throws StoreError
+ */
+export async function writeState(
+  directory: string,
+  fill: (state: StateBuilder) => Promise<StateHead>,
+): Promise<StateHead> {
+  makeDirectory(directory);
+  const store = await openStateStore(directory, { createIfMissing: true, mayCreate: true });
+  try {
+    await writeAll(store, formatStateOps());
+    const state = new StateBuilder(store);
+    return await state.finish(await fill(state));
+  } finally {
+    await closed(store);
+  }
+}
+
+export class StateBuilder {
+  private readonly records = new StateRecords();
+  private readonly generation = freshState().head.generation;
+  private ops: StoreOp[] = [];
+  private bytes = 0;
+  private written = 0;
+
+  constructor(private readonly store: OrderedStore) {}
+
+  /** Hash of the records added so far. */
+  contentHash(): Hash64 {
+    return this.records.contentHash();
+  }
+
+  /**
+   * Adds a record by its logical key. Its value must be inline.
+   * @throws StoreError
+   */
+  async add(logical: Buffer, record: Buffer): Promise<void> {
+    this.records.add(logical, record);
+    this.ops.push({ key: stateKey(this.generation, logical), value: record });
+    this.bytes += record.length;
+    if (this.ops.length >= PAGE_RECORDS || this.bytes >= PAGE_BYTES) await this.write();
+  }
+
+  /** Writes the head last, because a state without a head is not valid. */
+  async finish(head: StateHead): Promise<StateHead> {
+    const { records, generation } = this;
+    records.finish();
+    const complete = { ...head, generation, contentHash: this.contentHash(), keys: records.keys };
+    const flush = freshState().flush + 1;
+    this.ops.push(
+      { key: STATE_HEAD_KEY, value: sealStateHead(flush, complete) },
+      { key: flushKey(flush), value: sealFlush(flush, head.appliedThrough, this.written + this.ops.length) },
+    );
+    await this.write();
+    return complete;
+  }
+
+  private async write(): Promise<void> {
+    const { ops } = this;
+    this.ops = [];
+    this.bytes = 0;
+    this.written += ops.length;
+    await writeAll(this.store, ops);
+  }
+}

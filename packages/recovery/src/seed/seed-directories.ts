@@ -1,0 +1,206 @@
+/**
+ * Bootstraps (seeds) a new cluster from a state. A restore takes the state from a backup, a disaster recovery from the
+ * survivors of a lost cluster. The data directories of all members are created together, because they contain each
+ * other's incarnations.
+ *
+ * The new cluster skips the founding step. Its first configuration belongs to `slot`, not to slot 1. Every log starts
+ * with chosenThrough = cutThrough = slot, so phase 1 starts above it. The oldest configuration also governs the slots
+ * that no configuration is old enough for (ConfigurationHistory.at), as on any replica that started from a snapshot.
+ *
+ * In each directory the side file is written first and identity.json last. So an interrupted directory looks like a
+ * used one without an identity. kvd quarantines it and does not found a cluster with it.
+ */
+import { existsSync, readdirSync, rmSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import {
+  type ClusterId,
+  type Configuration,
+  type Identity,
+  type Member,
+  type MemberRole,
+  type ReplicaId,
+  type Slot,
+  whyImpossible,
+} from '@kvd/paxos';
+import { PAGE_BYTES_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
+import type { Done, SnapshotReader } from '@kvd/replica';
+import {
+  asPromise,
+  BackupError,
+  damaged,
+  formatLogOps,
+  formatSide,
+  freshLog,
+  OrderedLogStore,
+} from '@kvd/storage';
+import { encodeIdentity, FileDisk, FORMAT_OF_LEVEL_0, FORMAT_VERSION, makeDirectory } from '@kvd/directory';
+import { formatStateOps, freshState, KvState } from '@kvd/state';
+import { seededChunk, type StateSeed } from './seed-state.js';
+
+export interface SeedMember {
+  readonly replicaId: ReplicaId;
+  /** HOST:PORT. */
+  readonly address: string;
+  readonly role: MemberRole;
+}
+
+export interface SeedRequest {
+  /** Must be a new cluster id, or members of the old cluster could take part. */
+  readonly clusterId: ClusterId;
+  readonly members: readonly SeedMember[];
+  /** Where the new log begins: above every slot that the old cluster may still choose. */
+  readonly slot: Slot;
+  /** The state. It is closed when the seeding ends. */
+  readonly snapshot: Pick<SnapshotReader, 'next' | 'close'>;
+  /** Added to the snapshot's revision; at least 1. */
+  readonly revisionStep: number;
+  readonly alpha: number;
+  /** Size of a phase-2 quorum; 0 means a majority. */
+  readonly acceptQuorum: number;
+  /** The cluster version of the snapshot's cluster, which the members must support. */
+  readonly level: number;
+}
+
+/** The new cluster, as `kvctl status` shows it before its first write. */
+export interface SeededCluster {
+  readonly clusterId: ClusterId;
+  readonly slot: Slot;
+  readonly revision: number;
+  /** Reads below this revision are refused. */
+  readonly compactRevision: number;
+  readonly keys: number;
+  /** The content hash of the snapshot, which the new cluster has, too. */
+  readonly contentHash: string;
+  readonly stateHash: string;
+  readonly directories: readonly {
+    readonly replicaId: ReplicaId;
+    readonly incarnation: string;
+    readonly path: string;
+  }[];
+}
+
+/**
+ * Writes DIR/replica-ID for every member, and nothing else into DIR. After a failure, everything that it wrote is
+ * removed. After a crash, either no directory can be started, or every one that can is complete.
+ * @throws BackupError not-empty: DIR is not empty; bad-request: the requested cluster configuration is invalid
+ * @throws StoreError the snapshot is damaged, or the disk failed
+ */
+export async function seedDirectories(directory: string, request: SeedRequest): Promise<SeededCluster> {
+  const root = resolve(directory);
+  checkRequest(request);
+  if (existsSync(root) && readdirSync(root).length > 0)
+    throw new BackupError('not-empty', `${root} holds something; a new cluster goes into an empty directory`);
+  const members = [...request.members].sort((a, b) => a.replicaId - b.replicaId);
+  const memberPaths = members.map(({ replicaId }) => join(root, `replica-${replicaId}`));
+  try {
+    return await seedAll(memberPaths, { ...request, members });
+  } catch (error) {
+    for (const memberPath of memberPaths) rmSync(memberPath, { recursive: true, force: true });
+    throw error;
+  } finally {
+    request.snapshot.close();
+  }
+}
+
+async function seedAll(memberPaths: readonly string[], request: SeedRequest): Promise<SeededCluster> {
+  const { clusterId, slot, revisionStep, level } = request;
+  const seeds = request.members.map(({ replicaId, role }, i) => {
+    const path = memberPaths[i] ?? '';
+    makeDirectory(path);
+    const disk = new FileDisk(path);
+    return {
+      path,
+      disk,
+      witness: role === 'witness',
+      identity: { replicaId, incarnation: disk.newIncarnation() },
+    };
+  });
+  const incarnations = seeds.map(({ identity }) => identity.incarnation);
+  const configurations = [{ slot, configuration: configurationOf(request, incarnations) }];
+  const states: KvState[] = [];
+  try {
+    for (const { disk, identity, witness } of seeds) {
+      await formatLog(disk, identity, { entries: [], chosenThrough: slot, cutThrough: slot, configurations });
+      if (witness) continue;
+      const store = await disk.openState(true);
+      await asPromise<void>((done) => store.batch(formatStateOps(), done));
+      states.push(new KvState(store, freshState()));
+    }
+    await install(request, { slot, configurations, revisionStep }, states);
+  } finally {
+    for (const state of states) await asPromise<void>((done) => state.close(done));
+  }
+  // Write the identities only now that all directories are complete: without one, a directory cannot be started. The
+  // members have a configuration, so they never found a cluster.
+  const founding = request.members.map(foundingEntry).join(',');
+  const format = level > 0 ? FORMAT_VERSION : FORMAT_OF_LEVEL_0;
+  for (const { disk, identity, witness } of seeds)
+    disk.writeText(
+      'identity.json',
+      encodeIdentity({ format, level, ...identity, clusterId, founding, mayFound: false, witness }),
+    );
+  // A cluster has at least one member that is not a witness.
+  const { revision, compactRevision, keys, contentHash, stateHash } = states[0] as KvState;
+  const directories = seeds.map(({ identity, path }) => ({ ...identity, path }));
+  return { clusterId, slot, revision, compactRevision, keys, contentHash, stateHash, directories };
+}
+
+async function formatLog(
+  disk: FileDisk,
+  identity: Identity,
+  cut: Parameters<OrderedLogStore['write']>[0],
+): Promise<void> {
+  const loaded = freshLog(identity);
+  disk.createSide(formatSide(loaded.recovered.marker));
+  // Create the reserve file now, not with the identity: a crash between two identities would leave only some of the
+  // members.
+  disk.setReserve(true);
+  const store = await disk.openLog(true);
+  await asPromise<void>((done) => store.batch(formatLogOps(identity), done));
+  // Only called when a failed log is reopened, which does not happen here.
+  const verify = (done: Done<void>): void => done(damaged('a log that is being made'), undefined);
+  const log = new OrderedLogStore({ store, side: disk.openSide(), verify }, loaded);
+  try {
+    await asPromise<number>((done) => log.write(cut, done));
+  } finally {
+    await asPromise<void>((done) => log.close(done));
+  }
+}
+
+/**
+ * Reads the snapshot once. Every state receives a chunk before the next one is read, and each verifies the whole
+ * snapshot.
+ */
+async function install(
+  { snapshot }: SeedRequest,
+  seed: StateSeed,
+  states: readonly KvState[],
+): Promise<void> {
+  const installers = states.map((state) => state.createInstaller());
+  for (;;) {
+    const chunk = await asPromise<Uint8Array | null>((done) => snapshot.next(PAGE_BYTES_MAX, done));
+    if (chunk === null) break;
+    const converted = seededChunk(chunk, seed);
+    await Promise.all(installers.map((each) => asPromise<void>((done) => each.write(converted, done))));
+  }
+  for (const each of installers) await asPromise<void>((done) => each.finish(seed.slot, done));
+}
+
+function configurationOf(request: SeedRequest, incarnations: readonly string[]): Configuration {
+  const { clusterId, alpha, acceptQuorum, level } = request;
+  const members = request.members.map(
+    (member, i): Member => ({ ...member, incarnation: incarnations[i] ?? '' }),
+  );
+  // `replaces` 0: the first configuration of a cluster replaces none.
+  return { clusterId, alpha, replaces: 0, members, acceptQuorum, ...(level > 0 && { level }) };
+}
+
+/** An entry of the founding list, as in `--peers`. */
+function foundingEntry({ replicaId, address, role }: SeedMember): string {
+  return `${replicaId}=${address}${role === 'witness' ? WITNESS_SUFFIX : ''}`;
+}
+
+function checkRequest(request: SeedRequest): void {
+  const reason = whyImpossible(configurationOf(request, []));
+  if (reason !== '') throw new BackupError('bad-request', reason);
+}

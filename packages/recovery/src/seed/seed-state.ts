@@ -1,0 +1,71 @@
+/**
+ * Converts a snapshot of an old cluster's state into the state of a new cluster, chunk by chunk (snapshot.ts). User
+ * keys are unchanged. Whatever depends on the old cluster's history is adjusted:
+ *
+ * - The **slot** is that of the new log. Sessions and leases are identified by the log position at which they were
+ *   opened. So the new log must start above every position that the old cluster may still use.
+ * - The **revision** is bumped, and everything below it is marked as compacted. The old cluster may have continued
+ *   after the snapshot, and its later revisions must not be mistaken for new ones. A client that resumes from a
+ *   revision of the old cluster gets KVD_COMPACTED.
+ * - The **leader** is removed, because the new cluster's ballots start over.
+ * - The **history** is omitted, because it could never be read.
+ * - Sessions, idempotency keys and leases are kept, with their remaining TTL. Cluster time is paused until the new
+ *   cluster has a leader.
+ */
+import type { ConfigurationAt, Slot } from '@kvd/paxos';
+import { NO_LEADER } from '@kvd/replica';
+import { BackupError, damaged, Hash64 } from '@kvd/storage';
+import {
+  decodeChunk,
+  encodeItem,
+  isPresent,
+  NOT_MEASURED,
+  type SnapshotItem,
+  type StateHead,
+} from '@kvd/state';
+
+/** How far the revisions of a new cluster are above those of the old state. */
+export const DEFAULT_REVISION_STEP = 1_000_000_000;
+/** How far the slots of a new cluster are above those of the old state. */
+export const SLOT_STEP = 1_000_000_000;
+/**
+ * The highest slot that a new cluster may begin with. Log positions are slots times 65,536, and this leaves
+ * as many slots above as there are below.
+ */
+const SLOT_MAX = 2 ** 36;
+
+export interface StateSeed {
+  /** The slot with which the new cluster's log begins. */
+  readonly slot: Slot;
+  readonly configurations: readonly ConfigurationAt[];
+  readonly revisionStep: number;
+}
+
+/** @throws StoreError damaged; BackupError bad-request if the slot or revision cannot be raised above the snapshot's */
+export function seededChunk(chunk: Uint8Array, seed: StateSeed): Buffer {
+  const convert = (item: SnapshotItem): SnapshotItem => {
+    if (item.type === 'record' && !isPresent(item.key))
+      throw damaged('the snapshot has records of the history');
+    return item.type === 'head' ? { type: 'head', head: seededHead(item.head, seed) } : item;
+  };
+  return Buffer.concat(decodeChunk(chunk).map(convert).map(encodeItem));
+}
+
+/** The head of a state without history and leader. Nothing below its revision can be read. */
+export function withoutHistory(head: StateHead): StateHead {
+  const { revision } = head;
+  const kept = { compactedThrough: revision, records: 0, hash: new Hash64() };
+  return { ...head, compactRevision: revision, kept, leader: NO_LEADER, marks: NOT_MEASURED.marks };
+}
+
+function seededHead(source: StateHead, { slot, configurations, revisionStep }: StateSeed): StateHead {
+  const refuse = (why: string): BackupError => new BackupError('bad-request', why);
+  if (slot < source.appliedThrough || slot > SLOT_MAX)
+    throw refuse(
+      `the new log cannot begin at slot ${slot}, because the state is of slot ${source.appliedThrough}`,
+    );
+  const revision = source.revision + revisionStep;
+  if (!Number.isSafeInteger(revisionStep) || revisionStep < 1 || !Number.isSafeInteger(revision))
+    throw refuse(`the revision cannot be raised from ${source.revision} by ${revisionStep}`);
+  return withoutHistory({ ...source, ...NOT_MEASURED, appliedThrough: slot, revision, configurations });
+}

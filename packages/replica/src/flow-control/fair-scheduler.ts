@@ -1,0 +1,164 @@
+/**
+ * The fair scheduler: keeps one token from monopolizing the time that all requests wait for, and reports which tokens
+ * put the most load on this replica.
+ *
+ * Rule: while several tokens are active, each may have only a share of work in flight in slots, and is paused after a
+ *   slot that it has slowed down. The rest of its commands wait in the batcher, where other tokens' commands overtake
+ *   them. A share of its reads is served in each turn of the event loop. A token that is the only active one has no
+ *   such limits.
+ * Why safe: only the choice of what is proposed next changes, and the commands of a token keep their order. A read that
+ *   is served later sees a newer state.
+ */
+import { UsageByOwner, NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
+import type { TokenUse } from '../api.js';
+import { operationsOf } from './token-limits.js';
+import type { Pending } from '../requests/pending.js';
+
+/** Work is measured in bytes. Each request, and each operation of a transaction, costs this much on top of its size. */
+const COMMAND_COST = 128;
+/** About 200 small puts, or one large command: a few milliseconds of work. */
+const SHARE = 32 * 1024;
+/** A byte that is read costs less than one that all replicas write. */
+const READ_SHARE = 4 * SHARE;
+/** Shorter commands have few operations, and are not decoded to count them. */
+const FEW_OPERATIONS_BYTES = 512;
+/** A token counts as active for this long after a request. */
+const CONTENTION_MS = 10_000;
+/** A slot is slow if it takes this much longer than the fastest one. */
+const SLOW_MS = 20;
+/** A token is paused for this multiple of its slot's delay, if another token has sent a request within WINDOW_MS. */
+const PAUSE_FACTOR = 2;
+const PAUSE_MS_MAX = 1_000;
+const WINDOW_MS = 2_000;
+const BUSIEST_MAX = 5;
+
+interface TokenUsage {
+  requests: number;
+  bytes: number;
+  heldBack: boolean;
+}
+
+export class FairScheduler {
+  private nowMs = 0;
+  private last = { token: NO_TOKEN, atMs: Number.NEGATIVE_INFINITY };
+  /** The last time at which a token sent a request soon after another token. */
+  private contendedAtMs = Number.NEGATIVE_INFINITY;
+  private readonly costs = new Map<Pending, number>();
+  private readonly underWay = new UsageByOwner();
+  private readonly pausedUntilMs = new Map<TokenId, number>();
+  /** The cost of the reads served in this turn of the event loop, by token. */
+  private read = new UsageByOwner();
+  /**
+   * The lowest latency of any slot. Between distant sites most in-flight work is on the network, and delays no other
+   * request.
+   */
+  private quickestMs = Number.POSITIVE_INFINITY;
+  private currentWindow = new Map<TokenId, TokenUsage>();
+  private used = new Map<TokenId, TokenUsage>();
+  private windowEndMs = WINDOW_MS;
+
+  /** @param exactMs a clock with a finer resolution than ticks */
+  constructor(
+    private readonly tickMs: number,
+    readonly exactMs: () => number = () => 0,
+  ) {}
+
+  /** True while several tokens are active, so that fair scheduling applies. */
+  get areOn(): boolean {
+    return this.nowMs < this.contendedAtMs + CONTENTION_MS;
+  }
+
+  tick(): void {
+    this.nowMs += this.tickMs;
+    for (const [token, untilMs] of this.pausedUntilMs)
+      if (untilMs <= this.nowMs) this.pausedUntilMs.delete(token);
+    if (this.nowMs < this.windowEndMs) return;
+    this.windowEndMs = this.nowMs + WINDOW_MS;
+    this.used = this.currentWindow;
+    this.currentWindow = new Map();
+  }
+
+  /** Records a request from a client or another replica. */
+  onRequest({ token, request }: Pending): void {
+    if (token === NO_TOKEN || token === OWN_TOKEN) return;
+    if (token !== this.last.token && this.nowMs < this.last.atMs + CONTENTION_MS)
+      this.contendedAtMs = this.nowMs;
+    this.last = { token, atMs: this.nowMs };
+    const used = this.currentWindow.get(token) ?? { requests: 0, bytes: 0, heldBack: false };
+    if (used.requests === 0) this.currentWindow.set(token, used);
+    used.requests += 1;
+    if (request.type === 'mutate') used.bytes += request.command.length;
+  }
+
+  /** May a queued command of this token be proposed now? */
+  readonly hasRoom = (token: TokenId): boolean => {
+    const shares = Number.isFinite(this.quickestMs) ? 1 + Math.floor(this.quickestMs / SLOW_MS) : 1;
+    const hasRoom = this.underWay.of(token) < SHARE * shares && !this.pausedUntilMs.has(token);
+    return !this.areOn || hasRoom || this.holdBack(token);
+  };
+
+  /** May a read of this token be served in this turn of the event loop? */
+  readonly mayRead = (token: TokenId): boolean => this.read.of(token) < READ_SHARE || this.holdBack(token);
+
+  /** Records a read whose response had about this many bytes. */
+  onRead(token: TokenId, bytes: number): void {
+    if (!this.areOn || token === NO_TOKEN || token === OWN_TOKEN) return;
+    this.read.add(token, COMMAND_COST + bytes);
+  }
+
+  onNextTurn(): void {
+    this.read = new UsageByOwner();
+  }
+
+  private holdBack(token: TokenId): false {
+    const used = this.currentWindow.get(token);
+    if (used !== undefined) used.heldBack = true;
+    return false;
+  }
+
+  onProposed(pending: Pending, command: Uint8Array): void {
+    if (!this.areOn || pending.token === NO_TOKEN || pending.token === OWN_TOKEN) return;
+    const operations = command.length < FEW_OPERATIONS_BYTES ? 1 : operationsOf(command).length;
+    const cost = Math.min(SHARE, command.length + operations * COMMAND_COST);
+    this.costs.set(pending, cost);
+    this.underWay.add(pending.token, cost);
+  }
+
+  /**
+   * Called when the commands of a slot are no longer in flight.
+   * @param waiting the bytes that each token has queued in the batcher
+   * @param proposedMs the time of the proposal by exactMs, if the slot was chosen and applied
+   */
+  onEnded(requests: readonly (Pending | null)[], waiting: UsageByOwner, proposedMs?: number): void {
+    const tookMs = proposedMs === undefined ? 0 : this.exactMs() - proposedMs;
+    if (proposedMs !== undefined) this.quickestMs = Math.min(this.quickestMs, tookMs);
+    if (this.costs.size === 0) return;
+    const lateMs = this.nowMs < this.contendedAtMs + WINDOW_MS ? tookMs - this.quickestMs : 0;
+    const untilMs = this.nowMs + Math.min(PAUSE_MS_MAX, PAUSE_FACTOR * lateMs);
+    for (const pending of requests) {
+      if (pending === null) continue;
+      const cost = this.costs.get(pending) ?? 0;
+      // Smaller commands are bounded well enough by the share, and a single large one is not a flood.
+      if (cost === SHARE && lateMs > SLOW_MS && waiting.of(pending.token) >= FEW_OPERATIONS_BYTES)
+        this.pausedUntilMs.set(pending.token, untilMs);
+      this.underWay.add(pending.token, -cost);
+      this.costs.delete(pending);
+    }
+  }
+
+  /** The tokens with the highest cost, in descending order. Tokens without a name are omitted. */
+  busiest(nameOf: (token: TokenId) => string): TokenUse[] {
+    const costOf = ({ requests, bytes }: TokenUsage): number => requests * COMMAND_COST + bytes;
+    const perSecond = (count: number): number => Math.ceil((count * 1_000) / WINDOW_MS);
+    return [...this.used]
+      .filter(([id]) => nameOf(id) !== '')
+      .sort(([, a], [, b]) => costOf(b) - costOf(a))
+      .slice(0, BUSIEST_MAX)
+      .map(([id, { requests, bytes, heldBack }]) => ({
+        token: nameOf(id),
+        requestsPerSecond: perSecond(requests),
+        bytesPerSecond: perSecond(bytes),
+        heldBack,
+      }));
+  }
+}

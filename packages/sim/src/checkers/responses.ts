@@ -1,0 +1,227 @@
+/**
+ * The invariant checker for responses. A mutation's result must be the one that applying the log produced. A read at
+ * any revision, current or past, must return what the reference model has at that revision. A revision may be reported
+ * as compacted or as in the future only if the reference model agrees.
+ */
+import type {
+  CommandResult,
+  Entry,
+  KvEvent,
+  HistoryRequest,
+  ScanRequest,
+  Request,
+  Response,
+  RevisionNote,
+  TxnOperationResult,
+} from '@kvd/protocol';
+import type { StateMachine } from '@kvd/replica';
+import { StoreError } from '@kvd/storage';
+import { requestedRange, rangeOf, text } from '../reference/plain-txn.js';
+import type { Reference } from '../reference/reference.js';
+import type { PlainEntry, PlainEvent } from '../reference/versions.js';
+import { bytes, ENTIRE_KEYSPACE } from '../workload/keys.js';
+import { safety } from './violation.js';
+
+/** Simulated clients never read the history in reverse. The store's own tests compare both directions. */
+const UNCHECKED_TYPES = [
+  'mutate',
+  'members',
+  'history-back',
+  'revision-at',
+  'cluster-version',
+  'journal',
+  'journals',
+  'jobs',
+  'now',
+] as const;
+export type Read = Exclude<Request, { type: (typeof UNCHECKED_TYPES)[number] }>;
+
+export function isCheckedRead(request: Request): request is Read {
+  return UNCHECKED_TYPES.every((type) => type !== request.type);
+}
+
+type ErrorResponse = Extract<Response, { type: 'error' }>;
+
+/** Checks the response to a read. `floor` is a revision that some client had seen before the read began. */
+export function checkRead(reference: Reference, request: Read, response: Response, floor: number): void {
+  const wrong: FailCheck = (what) => {
+    throw safety('past', `a ${request.type} at revision ${requestedRevision(request)} was told ${what}`);
+  };
+  if (response.type === 'error') return checkRefusal(reference, request, response, floor, wrong);
+  if ('revision' in response && response.revision > reference.revision)
+    wrong(`of revision ${response.revision}, nobody has applied more than ${reference.revision}`);
+  if (request.type === 'get' && response.type === 'entry')
+    assertSame(
+      show(response.entry),
+      show(reference.versions.at(text(request.key), response.revision)),
+      wrong,
+    );
+  else if (request.type === 'scan' && response.type === 'page')
+    checkPage(reference, request, response, wrong);
+  else if (request.type === 'history' && response.type === 'history')
+    checkHistoryPage(reference, request, response, wrong);
+  else if (request.type !== 'leases' || response.type !== 'leases')
+    wrong(`something else, a ${response.type}`);
+}
+
+/** Throws a violation, given a description of what the read returned. */
+type FailCheck = (what: string) => never;
+
+function assertSame(shown: string, right: string, wrong: FailCheck): void {
+  if (shown !== right) wrong(`${shown}, not ${right}`);
+}
+
+/** The revision that a read requests, or 0 if it reads the current revision or has none. */
+export function requestedRevision(request: Request): number {
+  if (request.type === 'history') return request.start.revision;
+  return request.type === 'get' || request.type === 'scan' ? request.revision : 0;
+}
+
+function checkRefusal(
+  reference: Reference,
+  request: Read,
+  { code }: ErrorResponse,
+  floor: number,
+  wrong: FailCheck,
+): void {
+  const asked = requestedRevision(request);
+  if (code === 'KVD_COMPACTED') {
+    const compactRevision = reference.compactRevisionOf(requestedRange(request) ?? ENTIRE_KEYSPACE);
+    const oldest = compactRevision + (request.type === 'history' ? 1 : 0);
+    if (asked >= oldest) wrong(`that it is compacted, the compact revision is ${compactRevision}`);
+  }
+  if (code === 'KVD_FUTURE_REVISION' && request.consistency === 'linearizable' && asked <= floor)
+    wrong(`that it is in the future; revision ${floor} was known before`);
+}
+
+function checkPage(
+  { versions }: Reference,
+  request: ScanRequest,
+  response: Extract<Response, { type: 'page' }>,
+  wrong: FailCheck,
+): void {
+  const { limit, keysOnly, countOnly, reverse } = request;
+  let expected: readonly PlainEntry[] = versions.scan(rangeOf(request), response.revision);
+  if (reverse) expected = expected.toReversed();
+  // The response indicates where the page ends. No key before that point may be missing.
+  const { next } = response;
+  if (next !== null)
+    expected = expected.filter(({ key }) => (reverse ? key >= text(next) : key < text(next)));
+  if (next !== null && response.count === 0 && limit !== 0) wrong('an empty page that is not the last one');
+  if (limit > 0 && response.count > limit) wrong(`${response.count} entries, more than ${limit}`);
+  if (response.count !== expected.length) wrong(`of ${response.count} keys, there were ${expected.length}`);
+  if (countOnly) return;
+  assertSame(
+    response.entries.map(show).join(', '),
+    expected.map((entry) => show(keysOnly ? { ...entry, value: '' } : entry)).join(', '),
+    wrong,
+  );
+}
+
+function checkHistoryPage(
+  reference: Reference,
+  request: HistoryRequest,
+  response: Extract<Response, { type: 'history' }>,
+  wrong: FailCheck,
+): void {
+  const { start, limit } = request;
+  const { versions } = reference;
+  const compactRevision = reference.compactRevisionOf(rangeOf(request));
+  if (response.compactRevision > compactRevision) wrong(`that ${response.compactRevision} is compacted`);
+  const first = start.revision === 0 ? response.compactRevision + 1 : start.revision;
+  // Only large revisions are split over pages, and the workload has none.
+  const last = response.next === null ? response.revision : response.next.revision - 1;
+  if (limit > 0 && response.revisions.length > limit) wrong(`${response.revisions.length} revisions`);
+  const expected = versions.events(rangeOf(request), first, last);
+  assertSame(showRevisions(response.revisions, showEvent), showRevisions(expected, showPlainEvent), wrong);
+}
+
+/** Compares a replica's final state with the reference model. */
+export function checkFinalState({ versions, leases }: Reference, state: StateMachine, id: number): void {
+  for (const key of versions.keys()) {
+    const held = heldBy(state, key);
+    const expected = show(versions.get(key));
+    if (held !== null && held !== expected)
+      throw safety('model', `replica ${id} holds ${held} at the end, not ${expected}`);
+  }
+  const held = state.leases({ type: 'leases', timeoutMs: 0, consistency: 'stale', lease: 0, after: 0 });
+  const ids = held.leases.map(({ lease }) => lease).join(', ');
+  const expected = [...leases.keys()].sort((a, b) => a - b).join(', ');
+  if (ids !== expected)
+    throw safety('lease', `replica ${id} has the leases ${ids} at the end, not ${expected}`);
+}
+
+/**
+ * Formats the entry, or returns null if its record is damaged. A replica detects damage only when it reads the record,
+ * and this may be the first read.
+ */
+function heldBy(state: StateMachine, key: string): string | null {
+  try {
+    return show(state.get(bytes(key)));
+  } catch (error) {
+    if (error instanceof StoreError && error.kind === 'damaged') return null;
+    throw error;
+  }
+}
+
+function show(entry: Entry | PlainEntry | null): string {
+  if (entry === null) return 'nothing';
+  const { key, value, createRevision, modRevision, version, lease } = entry;
+  const of = (bytes: string | Uint8Array): string => (typeof bytes === 'string' ? bytes : text(bytes));
+  return `${of(key)}=${of(value)} (${createRevision} ${modRevision} ${version} ${lease})`;
+}
+
+export function showEvent(revision: number, event: KvEvent): string {
+  const after = event.type === 'put' ? show(event.entry) : `deleted ${text(event.key)}`;
+  return `${revision}: ${show(event.previous)} -> ${after}`;
+}
+
+/** Formats an event. If `withPrevious` is false, omits the previous entry, which a watcher receives only on request. */
+export function showPlainEvent(
+  revision: number,
+  { key, before, after }: PlainEvent,
+  withPrevious = true,
+): string {
+  const previous = withPrevious ? show(before) : 'nothing';
+  return `${revision}: ${previous} -> ${after === null ? `deleted ${key}` : show(after)}`;
+}
+
+function showNote({ session, sequence, idempotencyKey, principal, reason, wallMs }: RevisionNote): string {
+  return `${session}/${sequence} ${text(idempotencyKey)} ${principal} ${reason} ${wallMs}`;
+}
+
+function showRevisions<Event>(
+  revisions: readonly {
+    readonly revision: number;
+    readonly note: RevisionNote;
+    readonly events: readonly Event[];
+  }[],
+  showOne: (revision: number, event: Event) => string,
+): string {
+  return revisions
+    .map(({ revision, note, events }) =>
+      [showNote(note), ...events.map((event) => showOne(revision, event))].join(', '),
+    )
+    .join('; ');
+}
+
+/** Formats a result for comparison. For an error, only the code is compared. */
+export function showResult(result: CommandResult): string {
+  switch (result.type) {
+    case 'error':
+      return result.code;
+    case 'txn':
+      return `txn ${result.revision} ${result.succeeded} ${result.results.map(showOperation).join(', ')}`;
+    case 'outcome':
+      return result.outcome.status === 'applied'
+        ? `applied: ${showResult(result.outcome.result)}`
+        : result.outcome.status;
+    default:
+      return JSON.stringify(result);
+  }
+}
+
+function showOperation(result: TxnOperationResult): string {
+  if (result.type === 'entry') return show(result.entry);
+  return JSON.stringify(result, (_, value: unknown) => (typeof value === 'bigint' ? String(value) : value));
+}

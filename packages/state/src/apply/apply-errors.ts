@@ -1,0 +1,86 @@
+/** Distinguishes bugs in apply from disk failures, and describes them for operators (APPLY-FAILURES, "Detection"). */
+import type { Slot, Value } from '@kvd/paxos';
+import { commandSummary, decodeCommand, type JsonFields, OWN_TOKEN, splitToken } from '@kvd/protocol';
+import { ApplyError, decodeBatch, type Rights } from '@kvd/replica';
+import { StoreError } from '@kvd/storage';
+import { QUEUES } from '../queue/queue-keys.js';
+
+const MESSAGE_LENGTH_MAX = 300;
+const STACK_FRAMES_MAX = 5;
+/** The maximum number of queues, schedules or leases listed for one command. */
+const NAMES_MAX = 16;
+
+/** What was being applied. `index` is the command's index in the batch, or null outside any command. */
+export interface ApplyPosition {
+  readonly slot: Slot;
+  readonly value: Value;
+  readonly index: number | null;
+}
+
+/** Returns a disk failure unchanged, and converts any other exception into an ApplyError. */
+export function asApplyError(
+  thrown: unknown,
+  { slot, value, index }: ApplyPosition,
+  rights: Pick<Rights, 'nameOf'>,
+): StoreError | ApplyError {
+  if (thrown instanceof StoreError) return thrown;
+  const error = thrown instanceof Error ? thrown : new Error(String(thrown));
+  const bytes =
+    index === null || value.type !== 'batch' ? undefined : decodeBatch(value.bytes).commands[index];
+  const command = bytes === undefined ? null : describeLoggedCommand(bytes, rights);
+  return new ApplyError({
+    slot,
+    index,
+    type: command?.type ?? null,
+    error: error.name,
+    details: { command, message: withoutQuotedText(error.message), stack: framesOf(error) },
+  });
+}
+
+/** Returns the type, keys and author of a logged command, without its values. Tolerates undecodable bytes. */
+export function describeLoggedCommand(
+  bytes: Uint8Array,
+  rights: Pick<Rights, 'nameOf'>,
+): JsonFields & { readonly type: string } {
+  const { token, command } = splitToken(bytes);
+  const { kind, reason: _freeText, ...summary } = commandSummary(command);
+  const name = token === OWN_TOKEN ? '' : rights.nameOf(token);
+  return {
+    type: String(kind),
+    ...summary,
+    ...(name !== '' && { token: name }),
+    ...((kind === 'tend-queues' || kind === 'expire-leases') && subjectsOfLeaderCommand(command)),
+  };
+}
+
+/**
+ * Lists the queues, schedules or leases that a leader-initiated command acts on. That is where an operator has to
+ * remove the cause.
+ */
+function subjectsOfLeaderCommand(bytes: Uint8Array): JsonFields {
+  const command = decodeCommand(bytes);
+  if (command.type === 'expire-leases') return { leases: command.leases.slice(0, NAMES_MAX).map(String) };
+  if (command.type !== 'tend-queues') return {};
+  const schedules = command.times.slice(0, NAMES_MAX);
+  return {
+    queues: command.queues.slice(0, NAMES_MAX),
+    keys: schedules.map(({ queue, id }) => ({ key: `${QUEUES}${queue}/schedule/${id}` })),
+  };
+}
+
+/** Redacts quoted text. JSON.parse and other functions quote part of their input, which may be a user's value. */
+function withoutQuotedText(message: string): string {
+  const start = message.slice(0, MESSAGE_LENGTH_MAX);
+  const first = start.search(/["'`]/);
+  if (first < 0) return start;
+  const last = Math.max(...['"', "'", '`'].map((mark) => message.lastIndexOf(mark)));
+  const rest = last > first ? message.slice(last + 1) : '';
+  return `${start.slice(0, first)}"…"${rest}`.slice(0, MESSAGE_LENGTH_MAX);
+}
+
+function framesOf({ stack = '', message }: Error): string[] {
+  // The stack begins with the message, which may have lines that look like frames.
+  const lines = stack.replace(message, '').split('\n');
+  const frames = lines.map((line) => line.trim()).filter((line) => line.startsWith('at '));
+  return frames.slice(0, STACK_FRAMES_MAX);
+}

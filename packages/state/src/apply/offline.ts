@@ -1,0 +1,64 @@
+/** Applies slots to a state outside a running replica: during a recovery, and when an archive is replayed. */
+import type { Slot, Value } from '@kvd/paxos';
+import type { Revision } from '@kvd/protocol';
+import { asPromise } from '@kvd/storage';
+import type { KvState } from '../kv-state.js';
+
+const ENTRIES_PER_TURN = 16;
+
+/** @param lastRevision see KvState.apply */
+export async function applyOffline(
+  state: KvState,
+  { slot, value }: { readonly slot: Slot; readonly value: Value },
+  lastRevision?: Revision,
+): Promise<void> {
+  let isReady = false;
+  const loaded = new Promise<void>((resolve, reject) => {
+    isReady = state.prepare(value, (error) => (error === null ? resolve() : reject(error)));
+  });
+  // Most slots need no prefetch, and yielding to the event loop for each would be slow.
+  if (!isReady) await loaded;
+  state.apply(slot, value, lastRevision);
+}
+
+/** Flushes applied slots in the background while more are being applied. */
+export class BackgroundFlush {
+  #isBusy = false;
+  #writing: Promise<void> = Promise.resolve();
+  #entries = 0;
+
+  constructor(private readonly state: KvState) {}
+
+  /**
+   * Call this after each entry. Starts a flush when the number of dirty keys reaches `keys`, or their size reaches
+   * `bytes`.
+   */
+  async onApplied(keys: number, bytes: number): Promise<void> {
+    const { state } = this;
+    const times = this.#isBusy ? 2 : 1;
+    if (state.dirtyKeys >= times * keys || state.dirtyBytes >= bytes) {
+      await this.#writing;
+      state.freeze();
+      this.#isBusy = true;
+      this.#writing = asPromise<void>((done) => state.writeFrozen(done)).finally(() => {
+        this.#isBusy = false;
+      });
+      // The error is thrown where the promise is awaited.
+      this.#writing.catch(() => undefined);
+    } else if (this.#isBusy && (this.#entries += 1) % ENTRIES_PER_TURN === 0) {
+      // The pages of a flush are generated in separate event loop turns.
+      await new Promise((resolve) => setImmediate(resolve));
+    }
+  }
+
+  /** Flushes everything. */
+  async end(): Promise<void> {
+    await this.#writing;
+    await flushOffline(this.state);
+  }
+}
+
+export async function flushOffline(state: KvState): Promise<void> {
+  state.freeze();
+  await asPromise<void>((done) => state.writeFrozen(done));
+}

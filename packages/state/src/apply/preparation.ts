@@ -1,0 +1,127 @@
+/**
+ * Prefetches what a slot needs from disk before it is applied, because apply must not block on I/O: the ranges that are
+ * deleted or compared, and the keys of leases that are revoked or expire.
+ */
+import type { Value } from '@kvd/paxos';
+import { type CommandResult, splitToken } from '@kvd/protocol';
+import type { Done } from '@kvd/replica';
+import { run, type Steps } from '@kvd/storage';
+import { asApplyError } from './apply-errors.js';
+import {
+  decode,
+  type DecodedBatch,
+  decodeSlot,
+  groupsOf,
+  levelNeeded,
+  NO_BATCH,
+  plainOf,
+} from './batches.js';
+import {
+  changesMax,
+  largeLeasesOf,
+  loadLeased,
+  loadRanges,
+  NO_RANGES,
+  type PreparedRanges,
+  rangesPerSlotMax,
+} from '../kv/delete-ranges.js';
+import type { StateModel } from './state-model.js';
+import { RangePrefetcher } from '../kv/prefetch.js';
+
+interface Prepared {
+  readonly value: Value;
+  readonly batch: DecodedBatch;
+  ranges: PreparedRanges;
+}
+
+export class SlotPreparer {
+  readonly foresight = new RangePrefetcher();
+  /** The data prefetched for the next slot to be applied. */
+  private prepared: Prepared | null = null;
+
+  /**
+   * Returns true if nothing has to be read. Otherwise `done` is called once apply may begin.
+   * @throws StoreError, ApplyError; the same kinds of error are passed to `done`
+   */
+  prepare(model: StateModel, value: Value, done: Done<void>): boolean {
+    try {
+      return this.begin(model, value, done);
+    } catch (error) {
+      throw preparationError(error, model, value);
+    }
+  }
+
+  private begin(model: StateModel, value: Value, done: Done<void>): boolean {
+    const batch = batchIn(value);
+    const prepared: Prepared = { value, batch, ranges: NO_RANGES };
+    this.prepared = prepared;
+    const level = model.levelAt(model.appliedThrough + 1);
+    // A command above the slot's cluster version is a no-op. Members on that version cannot even tell that it has
+    // ranges, so its ranges are left out.
+    const supported = batch.commands.filter((_, index) => levelNeeded(batch, index) <= level);
+    const groups = supported.map(plainOf).flatMap(groupsOf);
+    const all = groups.flat();
+    const ending = largeLeasesOf(batch, model.leases, model.space.togetherKeys);
+    if (all.length === 0 && ending.length === 0) return true;
+    const rangesMax = rangesPerSlotMax(level);
+    const ranges = all.slice(0, rangesMax);
+    const refused = new Set(all.slice(rangesMax));
+    const changes = changesMax(batch, ranges, model.leases);
+    const prefetched = this.foresight.take(ranges, changes);
+    prepared.ranges = { ...NO_RANGES, disk: prefetched, refused };
+    const missing = groups
+      .map((group) => group.filter((range) => !prefetched.has(range) && !refused.has(range)))
+      .filter(({ length }) => length > 0);
+    if (missing.length === 0 && ending.length === 0) return true;
+    function* load(): Steps {
+      try {
+        const layers = model.space.writeBack.layers();
+        const disk = new Map([...prefetched, ...(yield* loadRanges(model, layers, missing, changes))]);
+        prepared.ranges = { disk, refused, leases: yield* loadLeased(model, layers, ending) };
+      } catch (error) {
+        throw preparationError(error, model, value);
+      }
+    }
+    run(model.store, load(), done);
+    return false;
+  }
+
+  /** Returns the data prefetched for the value that is about to be applied. */
+  take(value: Value): Omit<Prepared, 'value'> {
+    const { prepared } = this;
+    this.prepared = null;
+    return prepared?.value === value ? prepared : { batch: batchIn(value), ranges: NO_RANGES };
+  }
+
+  /**
+   * Prefetches the ranges of a command before it is proposed. `done` receives the error that the command would
+   * currently get, or null if there is none.
+   */
+  foresee(model: StateModel, command: Uint8Array, done: (refusal: CommandResult | null) => void): void {
+    const decoded = decode(command);
+    const owner = model.rights.ownerOf(splitToken(command).token);
+    if (model.once.isAnswered(decoded, owner)) return model.store.defer(() => done(null));
+    this.foresight.read(model, groupsOf(plainOf(decoded)), (error, disk) => {
+      try {
+        done(error !== null || disk === null ? null : model.refusalOf(decoded, { ...NO_RANGES, disk }));
+      } catch {
+        // A record is corrupt. Apply will also encounter it and report it.
+        done(null);
+      }
+    });
+  }
+
+  /** Called when the state is replaced by another one. */
+  clear(): void {
+    this.foresight.clear();
+    this.prepared = null;
+  }
+}
+
+function preparationError(thrown: unknown, model: StateModel, value: Value): Error {
+  return asApplyError(thrown, { slot: model.appliedThrough + 1, value, index: null }, model.rights);
+}
+
+function batchIn(value: Value): DecodedBatch {
+  return value.type === 'batch' ? decodeSlot(value.bytes) : NO_BATCH;
+}

@@ -1,0 +1,58 @@
+/**
+ * The base class of the state's tables, which hold everything except the keys. Tables are held in memory, and flushes
+ * write what changed.
+ */
+
+import { Hash64, keyBytes, keyText, recordHash, seal, type StoreOp } from '@kvd/storage';
+export class Table {
+  /** The table's contribution to the content hash. */
+  readonly hash = new Hash64();
+  /** The record bodies to write, by logical key as a key string. Null marks a deletion. */
+  protected dirty = new Map<string, Uint8Array | null>();
+
+  get dirtySize(): number {
+    return this.dirty.size;
+  }
+
+  /**
+   * Returns the changes since the last call, as operations on logical keys. Each is sealed with `flush` when it is
+   * written.
+   */
+  takeChanges(flush: number): Iterable<StoreOp> {
+    const { dirty } = this;
+    this.dirty = new Map();
+    return sealed(dirty, flush);
+  }
+
+  /**
+   * Updates the hash for a changed record and queues the record for the next flush. A null body means that the record
+   * does not exist.
+   */
+  protected rewrite(key: Buffer, before: Uint8Array | null, after: Uint8Array | null): void {
+    if (before !== null) this.hash.subtract(recordHash(key, before));
+    if (after !== null) this.hash.add(recordHash(key, after));
+    this.dirty.set(keyText(key), after);
+  }
+}
+
+function* sealed(bodies: Table['dirty'], flush: number): Generator<StoreOp> {
+  for (const [text, body] of bodies) {
+    const key = keyBytes(text);
+    yield { key, value: body === null ? null : seal(key, flush, body) };
+  }
+}
+
+/** The logical key of a record of this kind. */
+export function logicalKey(kind: number, name: Uint8Array): Buffer {
+  return Buffer.concat([Buffer.of(kind), name]);
+}
+
+/** Sorts the entries of a map in place. */
+export function sortMap<Key, Value>(
+  map: Map<Key, Value>,
+  compare: (a: [Key, Value], b: [Key, Value]) => number,
+): void {
+  const entries = [...map].sort(compare);
+  map.clear();
+  for (const [key, value] of entries) map.set(key, value);
+}

@@ -1,0 +1,214 @@
+/**
+ * Storage quotas: tracks the keys and bytes that each token uses, and enforces its quota (RIGHTS.md, "Quotas"). A token
+ * has one account for each range that it has written to, and a key's record refers to the account of its last writer.
+ *
+ * Rule: an account holds the totals of the live records that refer to it. An account number is never reused.
+ * Why it holds: every change to a key goes through `count()` with the old and the new record (key-space.ts), and the
+ *   totals are part of the replicated state. They are therefore identical on every replica and after a restart.
+ */
+import {
+  type Principal,
+  bin,
+  type Decoded,
+  encodeAs,
+  KEY_BYTES_MAX,
+  OWNER_BYTES_MAX,
+  QUOTA_EXCEEDED,
+  RANGE_END_BYTES_MAX,
+  record,
+  str,
+  uint,
+  type TokenStorageUsage,
+} from '@kvd/protocol';
+import { decodeRecord } from '@kvd/storage';
+import { isWorkerWrittenKey } from '../queue/job-changes.js';
+import { type Change, accountOf, type KvRecord, valueLengthOf } from '../kv/kv-record.js';
+import { errorResult, type Failure } from '../apply/batches.js';
+import { DeleteSet } from '../kv/delete-set.js';
+
+const ACCOUNT = record('account', {
+  number: uint('number'),
+  owner: str('owner', OWNER_BYTES_MAX),
+  from: bin('from', KEY_BYTES_MAX),
+  to: bin('to', RANGE_END_BYTES_MAX),
+  keys: uint('keys'),
+  bytes: uint('bytes'),
+});
+type Account = Omit<Decoded<typeof ACCOUNT>, keyof TokenStorageUsage> & { keys: number; bytes: number };
+
+/** The record with the empty name holds the most recently allocated account number. */
+const LAST = uint('last account');
+/** Workers may use this multiple of a quota, because they have to write in order to drain a queue. */
+const WORK_FACTOR = 2;
+
+export class QuotaAccounts {
+  private readonly byNumber = new Map<number, Account>();
+  private readonly byOwner = new Map<string, readonly Account[]>();
+  /**
+   * Caches the accounts whose ranges a token may still write to. A token gets a new principal object whenever its
+   * permissions change.
+   */
+  private readonly counted = new WeakMap<Principal, Account[]>();
+  private readonly changed = new Set<Account>();
+  private last = 0;
+
+  /** @param write stores a record under a name, or deletes the record if the body is null */
+  constructor(private readonly write: (name: string, body: Uint8Array | null) => void) {}
+
+  get isEmpty(): boolean {
+    return this.byNumber.size === 0;
+  }
+
+  /**
+   * Returns the account number for a key that the token writes, or 0 if there is no token or it has no write permission
+   * for the key.
+   */
+  numberFor(principal: Principal | null, key: Uint8Array): number {
+    const range = principal?.writable.rangeWith(key);
+    if (principal === null || range === undefined) return 0;
+    const own = this.countedFor(principal);
+    const known = own.find(
+      ({ from, to }) => Buffer.compare(from, range.from) === 0 && Buffer.compare(to, range.to) === 0,
+    );
+    if (known !== undefined) return known.number;
+    this.allocateThrough(this.last + 1);
+    const account = this.keep({ ...range, number: this.last, owner: principal.owner, keys: 0, bytes: 0 });
+    own.push(account);
+    this.changed.add(account);
+    return account.number;
+  }
+
+  /** Returns an empty string if the account does not exist or its token no longer does. */
+  ownerOf(number: number): string {
+    return this.byNumber.get(number)?.owner ?? '';
+  }
+
+  /** Adds a key's record to its account (sign 1) or subtracts it (sign -1). */
+  count(key: string, kvRecord: KvRecord | null, sign: 1 | -1): void {
+    const account = kvRecord === null ? undefined : this.byNumber.get(accountOf(kvRecord));
+    if (account === undefined) return;
+    add(account, key, kvRecord as KvRecord, sign);
+    this.changed.add(account);
+  }
+
+  /** Writes the modified accounts. Must be called at the end of each slot. */
+  settle(): void {
+    if (this.changed.size === 0) return;
+    for (const account of this.changed) this.write(String(account.number), encodeAs(ACCOUNT, account));
+    this.changed.clear();
+  }
+
+  usedBy(principal: Principal): TokenStorageUsage {
+    const used = { keys: 0, bytes: 0 };
+    for (const { keys, bytes } of this.countedFor(principal)) {
+      used.keys += keys;
+      used.bytes += bytes;
+    }
+    return used;
+  }
+
+  /**
+   * Returns an error if these changes would exceed the token's quota, otherwise null. Changes that do not increase its
+   * keys or bytes are never rejected.
+   */
+  refusalOf(principal: Principal, changes: readonly (Change | DeleteSet)[], level: number): Failure | null {
+    const { maxKeys, maxBytes } = principal.quota;
+    if (maxKeys === 0 && maxBytes === 0) return null;
+    const growth = this.growthOf(principal, changes);
+    const used = this.usedBy(principal);
+    const isWork = changes.every(
+      (change) =>
+        change instanceof DeleteSet || change.after === null || isWorkerWrittenKey(change.key, level),
+    );
+    for (const [unit, max] of [
+      ['keys', maxKeys],
+      ['bytes', maxBytes],
+    ] as const) {
+      const more = growth[unit];
+      if (max === 0 || more <= 0 || used[unit] + more <= max * (isWork ? WORK_FACTOR : 1)) continue;
+      return errorResult(
+        'KVD_FORBIDDEN',
+        `${QUOTA_EXCEEDED}: the token ${principal.name} has ${used[unit]} ${unit}, this adds ${more}, and --max-${unit} is ${max}. ` +
+          'Nothing was changed. Delete keys, or let an admin raise the quota',
+      );
+    }
+    return null;
+  }
+
+  private growthOf(principal: Principal, changes: readonly (Change | DeleteSet)[]): TokenStorageUsage {
+    const own = new Set(this.countedFor(principal).map(({ number }) => number));
+    const growth = { keys: 0, bytes: 0 };
+    const note = (key: string, kvRecord: KvRecord | null, sign: 1 | -1): void => {
+      if (kvRecord !== null && own.has(accountOf(kvRecord))) add(growth, key, kvRecord, sign);
+    };
+    for (const change of changes) {
+      if (change instanceof DeleteSet)
+        for (const [i, key] of change.keys.entries()) note(key, change.recordAt(i), -1);
+      else {
+        note(change.key, change.before, -1);
+        note(change.key, change.after, 1);
+      }
+    }
+    return growth;
+  }
+
+  /** Deletes the accounts of a token that no longer exists. From now on, its keys count against no quota. */
+  close(owner: string): void {
+    for (const account of this.ownedBy(owner)) {
+      this.byNumber.delete(account.number);
+      this.changed.delete(account);
+      this.write(String(account.number), null);
+    }
+    this.byOwner.delete(owner);
+  }
+
+  /** Loads one record. @throws StoreError damaged */
+  load(name: string, logical: Buffer, body: Buffer): void {
+    if (name === '') this.last = decodeRecord(logical, body, LAST);
+    else this.keep(decodeRecord(logical, body, ACCOUNT));
+  }
+
+  /**
+   * Resets all accounts to zero, for a state that has lost records. Returns a function to call for each remaining key.
+   */
+  countAnew(): (key: string, kvRecord: KvRecord) => void {
+    for (const account of this.byNumber.values())
+      this.changed.add(Object.assign(account, { keys: 0, bytes: 0 }));
+    const highest = [...this.byNumber.keys()].reduce((a, b) => Math.max(a, b), this.last);
+    if (highest > 0) this.allocateThrough(highest);
+    return (key, kvRecord) => {
+      if (accountOf(kvRecord) > this.last) this.allocateThrough(accountOf(kvRecord));
+      this.count(key, kvRecord, 1);
+    };
+  }
+
+  private allocateThrough(last: number): void {
+    this.last = last;
+    this.write('', encodeAs(LAST, last));
+  }
+
+  /** Copies the range, which may be a view into a large buffer. */
+  private keep({ from, to, ...rest }: Account): Account {
+    const account = { ...rest, from: Uint8Array.from(from), to: Uint8Array.from(to) };
+    this.byNumber.set(account.number, account);
+    this.byOwner.set(account.owner, [...this.ownedBy(account.owner), account]);
+    return account;
+  }
+
+  private ownedBy(owner: string): readonly Account[] {
+    return this.byOwner.get(owner) ?? [];
+  }
+
+  private countedFor(principal: Principal): Account[] {
+    const known = this.counted.get(principal);
+    if (known !== undefined) return known;
+    const own = this.ownedBy(principal.owner).filter((each) => principal.writable.meets(each));
+    this.counted.set(principal, own);
+    return own;
+  }
+}
+
+function add(sums: { keys: number; bytes: number }, key: string, kvRecord: KvRecord, sign: 1 | -1): void {
+  sums.keys += sign;
+  sums.bytes += sign * (key.length + valueLengthOf(kvRecord));
+}

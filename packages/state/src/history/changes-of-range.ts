@@ -1,0 +1,66 @@
+/**
+ * Finds the revisions that changed the keys in a range without scanning unrelated revisions. It uses the current
+ * records and the earlier versions, which are stored sorted by key (version-spans.ts). Each version holds the revision
+ * that created it and the one that superseded it.
+ */
+import type { Revision, ScanRequest } from '@kvd/protocol';
+import { nextPairs, type Steps } from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import { isIn, PLAIN_SCAN, keyStringRangeOf } from '../kv/key-range.js';
+import { opened, revisionOfVersion, supersededBy } from './history-records.js';
+import { scanState } from '../kv/scan.js';
+
+/** With more versions than this, scanning all revisions is about as fast. */
+const VERSIONS_MAX = 4096;
+const DISK_PAGE = 512;
+
+export interface RangeChanges {
+  /** Newest first. */
+  readonly revisions: readonly Revision[];
+  /** There may be more changes before this revision. 0 means that the list covers the whole retained history. */
+  readonly since: Revision;
+}
+
+/** Finds the changes before a revision. Returns null if the range has too many keys or versions. */
+export function* changesOf(
+  model: StateModel,
+  request: Pick<ScanRequest, 'from' | 'to'>,
+  before: Revision,
+): Steps<RangeChanges | null> {
+  const range = keyStringRangeOf(request);
+  const { store, generation, spans, revision } = model;
+  const compactRevision = model.compactRevisionOf(range);
+  const found = new Set(model.space.history.changesOf((key) => isIn(key, range)));
+  const foundSince = (since: Revision): RangeChanges => ({
+    revisions: [...found].filter((each) => each < before).sort((a, b) => b - a),
+    since,
+  });
+  const isOneKey = range.to === `${range.from}\0`;
+  const versions = store.range(
+    ...(isOneKey
+      ? spans.rangesBack(generation, range.from, before, compactRevision, revision)
+      : spans.rangesOf(generation, range, compactRevision, revision)),
+  );
+  try {
+    const { entries, next } = yield* scanState(model, {
+      ...PLAIN_SCAN,
+      from: request.from,
+      to: request.to,
+      keysOnly: true,
+    });
+    if (next !== null) return null;
+    for (const { modRevision } of entries) found.add(modRevision);
+    for (let count = 0; ; ) {
+      const pairs = yield* nextPairs(versions, DISK_PAGE);
+      const last = pairs.at(-1);
+      if (last === undefined) return foundSince(0);
+      for (const [logical, body] of pairs.map(opened))
+        found.add(revisionOfVersion(logical)).add(supersededBy(body));
+      count += pairs.length;
+      // The versions of a single key are read newest first.
+      if (count >= VERSIONS_MAX) return isOneKey ? foundSince(revisionOfVersion(last[0])) : null;
+    }
+  } finally {
+    versions.close();
+  }
+}

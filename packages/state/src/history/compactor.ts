@@ -1,0 +1,145 @@
+/**
+ * History compaction. Removes from disk, page by page, everything that no read at or above the compact revisions can
+ * need. For each revision in turn, it removes the versions that the revision superseded, and then the revision's own
+ * record. A record that also describes a later revision is left intact.
+ *
+ * The system keyspace is compacted further than other keys (system-keyspace.ts in protocol). When only the events of system
+ * keys are removed from a record, the rest of it is rewritten. Each event keeps its index within its revision, because
+ * a reader may resume from there.
+ */
+import { type HistoryPosition, isSystemKey, type Revision } from '@kvd/protocol';
+import {
+  addSealed,
+  firstPairs,
+  keyBytes,
+  seal,
+  type Steps,
+  type StoreOp,
+  subtractSealed,
+} from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import { isStub, sizeOf } from '../kv/kv-record.js';
+import { type StateHead, stateKey, valueKey } from '../persistence/state-records.js';
+import {
+  decodeRevisions,
+  encodePart,
+  opened,
+  recordBody,
+  revisionKey,
+  type RevisionPart,
+  type StoredEvent,
+} from './history-records.js';
+
+/** The limits of a page: the number of revision records read, and the number of operations after which it ends. */
+const PAGE_READS = 32;
+const PAGE_RECORDS = 256;
+
+interface CompactedPage {
+  /** Empty if there is nothing to remove here. */
+  readonly ops: StoreOp[];
+  /** How far the on-disk history is compacted after this page. */
+  readonly head: Pick<StateHead, 'kept' | 'programsFrom'>;
+  /** False if there may be more to remove. */
+  readonly isLast: boolean;
+}
+
+/** What a compaction pass removes: the events of certain keys, up to a revision. */
+interface CompactionPass {
+  readonly from: HistoryPosition;
+  readonly through: Revision;
+  readonly isGone: (key: string) => boolean;
+}
+
+/** The revision through which the system keyspace is compacted. */
+export const systemCompactedThrough = (
+  head: Pick<StateHead, 'compactRevision' | 'programsCompactRevision'>,
+): Revision => Math.max(head.compactRevision, head.programsCompactRevision);
+
+/**
+ * Builds the next page of removals. With `systemKeysOnly`, it covers only system keys; use that when there is nothing else
+ * to remove. `flush` is the sequence number of the write.
+ * @throws StoreError damaged
+ */
+export function* compactPage(
+  { store, spans, onDisk, compactedRevision }: StateModel,
+  head: StateHead,
+  flush: number,
+  systemKeysOnly: boolean,
+): Steps<CompactedPage> {
+  const { generation, kept, programsFrom, compactRevision } = head;
+  const begin = { revision: kept.compactedThrough, index: 0 };
+  const { from, through, isGone }: CompactionPass = systemKeysOnly
+    ? {
+        from: programsFrom.revision > begin.revision ? programsFrom : begin,
+        through: systemCompactedThrough(head),
+        isGone: isSystemKey,
+      }
+    : { from: begin, through: compactRevision, isGone: () => true };
+  const pairs = yield* firstPairs(store, PAGE_READS, {
+    gte: stateKey(generation, revisionKey(from.revision, from.index)),
+    lt: stateKey(generation, revisionKey(through + 1)),
+  });
+  const ops: StoreOp[] = [];
+  /** Deletions of separately stored values. */
+  const values: StoreOp[] = [];
+  const hash = kept.hash.clone();
+  let { compactedThrough, records } = kept;
+  let next = programsFrom;
+  let isLast = pairs.length < PAGE_READS;
+  const remove = (diskKey: Buffer, sealed: Buffer): void => {
+    subtractSealed(hash, sealed);
+    records -= 1;
+    ops.push({ key: diskKey, value: null });
+  };
+  const removeVersion = ({ key, before }: StoredEvent, superseded: Revision): void => {
+    if (before === 0) return;
+    const found = spans.find(onDisk, key, before, superseded);
+    remove(stateKey(generation, found.logical), found.sealed);
+    if (!isStub(found.record)) return;
+    const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), before));
+    values.push({ key: valueDiskKey, value: null, freed: sizeOf(found.record) });
+  };
+  for (const pair of pairs) {
+    const [diskKey, sealed] = pair;
+    const [logical, old] = opened(pair);
+    const parts = decodeRevisions(logical, old);
+    const { revision, index, more, events: last } = parts.at(-1) as RevisionPart;
+    isLast ||= revision > through;
+    if (revision > through) break;
+    for (const part of parts)
+      for (const event of part.events) if (isGone(event.key)) removeVersion(event, part.revision);
+    if (!systemKeysOnly && revision === through) compactedRevision.keep(parts.at(-1) as RevisionPart);
+    const rest = parts.flatMap((part) => without(part, isGone));
+    if (rest.length === 0) remove(diskKey, sealed);
+    else if (parts.some(({ events }) => events.some(({ key }) => isGone(key)))) {
+      const body = recordBody(rest.length, Buffer.concat(rest.map((part) => Buffer.from(encodePart(part)))));
+      const value = seal(logical, flush, body);
+      subtractSealed(hash, sealed);
+      addSealed(hash, value);
+      ops.push({ key: diskKey, value });
+    }
+    if (systemKeysOnly)
+      next = more ? { revision, index: index + last.length } : { revision: revision + 1, index: 0 };
+    else compactedThrough = more ? revision - 1 : revision;
+    if (ops.length < PAGE_RECORDS) continue;
+    isLast = false;
+    break;
+  }
+  return {
+    ops: [...ops, ...values],
+    head: { kept: { compactedThrough, records, hash }, programsFrom: next },
+    isLast,
+  };
+}
+
+/** Returns what remains of a part: one part for each contiguous run of surviving events. */
+function without(part: RevisionPart, isGone: (key: string) => boolean): RevisionPart[] {
+  const runs: { readonly index: number; readonly events: StoredEvent[] }[] = [];
+  for (const [i, event] of part.events.entries()) {
+    if (isGone(event.key)) continue;
+    const [index, lastRun] = [part.index + i, runs.at(-1)];
+    if (lastRun !== undefined && lastRun.index + lastRun.events.length === index) lastRun.events.push(event);
+    else runs.push({ index, events: [event] });
+  }
+  return runs.map((lastRun, i) => ({ ...part, ...lastRun, more: part.more || i < runs.length - 1 }));
+}

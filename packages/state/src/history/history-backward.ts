@@ -1,0 +1,120 @@
+/**
+ * Reads the history of a key range backward, newest first.
+ *
+ * The most recent revisions are scanned sequentially. If too few of them changed the range, the revisions that did are
+ * looked up from its keys (changes-of-range.ts), and only those are read. A key that has not changed for a million
+ * revisions therefore costs no more than any other. If the range has too many keys for that, the sequential scan
+ * continues.
+ */
+import type { HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
+import type { HistoryBackQuery } from '@kvd/replica';
+import type { Steps } from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import { type RangeChanges, changesOf } from './changes-of-range.js';
+import type { RevisionPart, StoredEvent } from './history-records.js';
+import { readPartsBefore } from './revision-parts.js';
+import { INITIAL_SCAN_EVENTS, FALLBACK_SCAN_EVENTS, HistoryPageBuilder, missing } from './history-pages.js';
+
+/** A page of the changes before `query.before`. Compacted history is omitted without an error. */
+export class BackwardHistoryPage extends HistoryPageBuilder {
+  /** Events before this position are still to be read. */
+  private position: HistoryPosition;
+  /** True if no history is retained before the position. */
+  private isAtEnd = false;
+
+  constructor(model: StateModel, query: HistoryBackQuery) {
+    super(model, { ...query, previous: true });
+    this.position = query.before.revision === 0 ? { revision: model.revision + 1, index: 0 } : query.before;
+  }
+
+  *read(initialScanEvents = INITIAL_SCAN_EVENTS): Steps<HistoryPage> {
+    // The previous page came from another replica, and this one lags behind it.
+    if (this.nextRevision > this.revision) this.model.checkRevision(this.nextRevision, this.range);
+    try {
+      yield* this.readSequentially(initialScanEvents);
+      if (!this.isFull && !this.isAtEnd) {
+        const changes = yield* changesOf(this.model, this.query, this.nextRevision + 1);
+        yield* changes === null ? this.readSequentially(FALLBACK_SCAN_EVENTS) : this.readChanges(changes);
+      }
+    } catch (error) {
+      // History that was compacted during the read may be missing. That is not an error: the pages simply end there.
+      if (this.nextRevision > this.compactRevision) throw error;
+      this.isAtEnd = true;
+    }
+    // Within a revision, events appear in the order in which they were applied.
+    const revisions = this.revisions.map((line) => ({ ...line, events: line.events.toReversed() }));
+    return this.page(this.isAtEnd ? null : this.position, revisions);
+  }
+
+  /** Scans up to about this many events sequentially. */
+  private *readSequentially(eventsMax: number): Steps {
+    let left = eventsMax;
+    let isEnd = false;
+    const isAll = yield* readPartsBefore(this.model, this.position, (part) => {
+      if (this.isAfter(part)) return true;
+      isEnd = part.revision <= this.compactRevision;
+      left -= part.events.length;
+      return !isEnd && this.take(part) && left > 0;
+    });
+    if (!isEnd && !isAll) return;
+    if (this.nextRevision > this.compactRevision && !this.model.mayLack(this.nextRevision))
+      throw missing(this.nextRevision);
+    this.isAtEnd = true;
+  }
+
+  /** Reads only these revisions. */
+  private *readChanges({ revisions, since }: RangeChanges): Steps {
+    const oldest = Math.max(since, this.compactRevision + 1);
+    for (const revision of revisions.filter((each) => each >= oldest)) {
+      if (revision < this.position.revision) this.position = { revision: revision + 1, index: 0 };
+      yield* readPartsBefore(
+        this.model,
+        this.position,
+        (part) => this.isAfter(part) || (part.revision >= revision && this.take(part) && part.index > 0),
+      );
+      if (this.isFull) return;
+    }
+    this.isAtEnd = since <= this.compactRevision;
+    this.position = { revision: oldest, index: 0 };
+  }
+
+  /** True if the part contains nothing before the position. */
+  private isAfter({ revision, index }: RevisionPart): boolean {
+    const { position } = this;
+    return revision > position.revision || (revision === position.revision && index >= position.index);
+  }
+
+  /** @throws StoreError damaged: something between the part and the position is missing */
+  private checkContiguous({ revision, index, more, events }: RevisionPart): void {
+    const { position } = this;
+    const follows =
+      position.index === 0
+        ? revision === position.revision - 1 && !more
+        : revision === position.revision && index + events.length >= position.index;
+    if (!follows && !this.model.mayLack(this.nextRevision)) throw missing(this.nextRevision);
+  }
+
+  /** The next revision to read: that of the event just before the position. */
+  private get nextRevision(): Revision {
+    const { revision, index } = this.position;
+    return index > 0 ? revision : revision - 1;
+  }
+
+  /** Adds the events of a part that precede the position, last one first. Returns false if the page is full. */
+  private take(part: RevisionPart): boolean {
+    const { revision, index, events } = part;
+    this.checkContiguous(part);
+    this.isFull = this.isOverLimit(revision);
+    if (this.isFull) return false;
+    const isCut = revision === this.position.revision;
+    const end = isCut ? Math.min(this.position.index - index, events.length) : events.length;
+    for (let i = end - 1; i >= 0; i -= 1) {
+      if (this.takeEvent(part, events[i] as StoredEvent)) continue;
+      this.position = { revision, index: index + i + 1 };
+      this.isFull = true;
+      return false;
+    }
+    this.position = { revision, index };
+    return true;
+  }
+}

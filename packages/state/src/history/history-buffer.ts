@@ -1,0 +1,231 @@
+/**
+ * The write buffer for history that is not yet on disk: earlier versions of keys, and the events of revisions. It has
+ * two layers, which are frozen and flushed together with those of write-back.ts.
+ */
+import type { HistoryPosition, Revision } from '@kvd/protocol';
+import { addSealed, ByteArena, Hash64, seal, type StoreOp } from '@kvd/storage';
+import type { DeleteSet } from '../kv/delete-set.js';
+import { type KvRecord, modRevisionOf } from '../kv/kv-record.js';
+import { hasNewValue, valueOp } from '../persistence/out-of-line-values.js';
+import {
+  type LoggedRecord,
+  revisionKey,
+  type RevisionPart,
+  sealVersion,
+  type Version,
+} from './history-records.js';
+import { RevisionLog } from './revision-log.js';
+import type { VersionSpans } from './version-spans.js';
+
+/** The keys of one bulk deletion. */
+interface Deletion {
+  readonly victims: DeleteSet;
+  readonly superseded: Revision;
+}
+
+function versionIn({ victims: deleteSet, superseded }: Deletion, i: number): Version {
+  const record = deleteSet.recordAt(i) as KvRecord;
+  return { revision: modRevisionOf(record), superseded, record };
+}
+
+/**
+ * Versions are stored in arrays and an arena instead of one object each, because they all live until the next flush.
+ * The index by key is built only when a historical read needs it.
+ */
+export class HistoryLayer {
+  readonly revisions = new RevisionLog();
+  private readonly keys: string[] = [];
+  private readonly superseded: Revision[] = [];
+  private readonly places: number[] = [];
+  private readonly lengths: number[] = [];
+  private readonly bytes = new ByteArena();
+  /** The versions of a key, as indexes into the lists, ascending. Covers the first `indexed` versions. */
+  private readonly byKey = new Map<string, number[]>();
+  private indexed = 0;
+  private readonly deleted: Deletion[] = [];
+
+  get versionCount(): number {
+    return this.deleted.reduce((count, { victims: deleteSet }) => count + deleteSet.length, this.keys.length);
+  }
+
+  /** Adds a version that revision `superseded` replaced or deleted. */
+  addVersion(key: string, record: KvRecord, superseded: Revision): void {
+    this.keys.push(key);
+    this.superseded.push(superseded);
+    this.places.push(this.bytes.add(record));
+    this.lengths.push(record.length);
+  }
+
+  /** Adds the versions of all these keys, which revision `superseded` deleted. */
+  addDeletion(deleteSet: DeleteSet, superseded: Revision): void {
+    this.deleted.push({ victims: deleteSet, superseded });
+  }
+
+  /** The key's versions. Their records are valid only until the layer is flushed. */
+  *versionsOf(key: string): Generator<Version> {
+    this.index();
+    for (const i of this.byKey.get(key) ?? []) yield this.version(i);
+    for (const deletion of this.deleted) {
+      const i = deletion.victims.indexOf(key);
+      if (i >= 0) yield versionIn(deletion, i);
+    }
+  }
+
+  /** All versions. Their records are valid only until the layer is flushed. */
+  *versions(): Generator<readonly [key: string, version: Version]> {
+    for (const [i, key] of this.keys.entries()) yield [key, this.version(i)];
+    for (const deletion of this.deleted)
+      for (const [i, key] of deletion.victims.keys.entries()) yield [key, versionIn(deletion, i)];
+  }
+
+  /** Empties the layer and keeps its memory for new versions. */
+  clear(): void {
+    this.revisions.clear();
+    for (const list of [this.keys, this.superseded, this.places, this.lengths]) list.length = 0;
+    this.bytes.clear();
+    this.byKey.clear();
+    this.indexed = 0;
+    this.deleted.length = 0;
+  }
+
+  private version(i: number): Version {
+    const record = this.bytes.view(this.places[i] as number, this.lengths[i] as number);
+    return { revision: modRevisionOf(record), superseded: this.superseded[i] as Revision, record };
+  }
+
+  private index(): void {
+    for (; this.indexed < this.keys.length; this.indexed += 1) {
+      const key = this.keys[this.indexed] as string;
+      const known = this.byKey.get(key);
+      if (known === undefined) this.byKey.set(key, [this.indexed]);
+      else known.push(this.indexed);
+    }
+  }
+}
+
+export class HistoryBuffer {
+  active = new HistoryLayer();
+  frozen: HistoryLayer | null = null;
+  /** An empty layer that becomes the active one next. */
+  private spare: HistoryLayer | null = null;
+
+  /** Number of changes that a flush would write. Each costs about as much as a key. */
+  get size(): number {
+    const { active, frozen } = this;
+    return Math.max(active.versionCount, active.revisions.count) + (frozen?.revisions.count ?? 0);
+  }
+
+  /** Returns the version of the key that this revision created, if it is in memory. */
+  versionOf(key: string, revision: Revision): Version | undefined {
+    return this.find(key, (version) => version.revision === revision);
+  }
+
+  /** Returns the earlier version that the key had as of this revision, if it is in memory. */
+  versionAt(key: string, revision: Revision): Version | undefined {
+    return this.find(key, (version) => wasValid(version, revision));
+  }
+
+  /** Yields all in-memory versions that were current as of this revision, for the keys that `isWanted` accepts. */
+  *versionsAt(
+    revision: Revision,
+    isWanted: (key: string) => boolean,
+  ): Generator<readonly [key: string, version: Version]> {
+    for (const layer of this.layers())
+      for (const [key, version] of layer.versions())
+        if (isWanted(key) && wasValid(version, revision)) yield [key, withCopiedRecord(version)];
+  }
+
+  /** Returns the in-memory revision records from `revision` onward. The first record may begin earlier. */
+  revisionsFrom(revision: Revision): (() => readonly RevisionPart[])[] {
+    return this.records()
+      .filter(({ through }) => through >= revision)
+      .map((record) => record.snapshot());
+  }
+
+  /** Returns the in-memory revision records before this event, newest first. */
+  revisionsBefore({ revision, index }: HistoryPosition): (() => readonly RevisionPart[])[] {
+    const end = revisionKey(revision, index);
+    return this.records()
+      .filter(({ key }) => Buffer.compare(key, end) < 0)
+      .map((record) => record.snapshot())
+      .reverse();
+  }
+
+  /** Yields the revisions that created and superseded the in-memory versions, for the keys that `isWanted` accepts. */
+  *changesOf(isWanted: (key: string) => boolean): Generator<Revision> {
+    for (const layer of this.layers())
+      for (const [key, { revision, superseded }] of layer.versions())
+        if (isWanted(key)) yield* [revision, superseded];
+  }
+
+  freeze(): HistoryLayer {
+    this.frozen = this.active;
+    this.frozen.revisions.end();
+    this.active = this.spare ?? new HistoryLayer();
+    this.spare = null;
+    return this.frozen;
+  }
+
+  thaw(): void {
+    this.spare = this.frozen;
+    this.spare?.clear();
+    this.frozen = null;
+  }
+
+  /** Oldest first. */
+  private records(): LoggedRecord[] {
+    return [...(this.frozen?.revisions.records ?? []), ...this.active.revisions.records];
+  }
+
+  private layers(): HistoryLayer[] {
+    return this.frozen === null ? [this.active] : [this.active, this.frozen];
+  }
+
+  private find(key: string, matches: (version: Version) => boolean): Version | undefined {
+    for (const layer of this.layers())
+      for (const version of layer.versionsOf(key)) if (matches(version)) return withCopiedRecord(version);
+    return undefined;
+  }
+}
+
+/** The version with a copy of its record. */
+function withCopiedRecord(version: Version): Version {
+  return { ...version, record: Buffer.from(version.record) };
+}
+
+function wasValid(version: Version, revision: Revision): boolean {
+  return version.revision <= revision && revision < version.superseded;
+}
+
+/** Generates a layer's records one at a time, under logical keys, and counts what they add to the disk. */
+export class HistoryRecords {
+  count = 0;
+  readonly hash = new Hash64();
+
+  constructor(
+    private readonly layer: HistoryLayer,
+    private readonly flush: number,
+    /** The latest revision on disk. */
+    private readonly flushed: Revision,
+    private readonly spans: VersionSpans,
+  ) {}
+
+  /** May be called only once. */
+  *make(): Generator<StoreOp> {
+    const { layer, flush, flushed, spans } = this;
+    for (const [key, version] of layer.versions()) {
+      const logical = spans.keyOf(key, version);
+      yield this.counted(logical, sealVersion(logical, flush, version));
+      // Only the stub counts toward the size of the history, not the value.
+      if (hasNewValue(version.record, flushed)) yield valueOp(key, version.record);
+    }
+    for (const record of layer.revisions.records)
+      yield this.counted(record.key, seal(record.key, flush, record.body()));
+  }
+
+  private counted(key: Buffer, value: Buffer): StoreOp {
+    this.count += 1;
+    addSealed(this.hash, value);
+    return { key, value };
+  }
+}

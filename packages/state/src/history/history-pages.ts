@@ -1,0 +1,134 @@
+/**
+ * Builds pages of history. The base class, shared by forward and backward reads, collects the events in a key range
+ * together with the keys' values.
+ */
+import {
+  type Entry,
+  eventBytes,
+  type HistoryPage,
+  type HistoryPosition,
+  type KvEvent,
+  noteBytes,
+  PAGE_BYTES_MAX,
+  PAGE_ENTRIES_MAX,
+  type Revision,
+  type RevisionEvents,
+} from '@kvd/protocol';
+import { damaged, keyBytes } from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import { isIn, type KeyStringRange, keyStringRangeOf } from '../kv/key-range.js';
+import { entryOf, type KvRecord, modRevisionOf } from '../kv/kv-record.js';
+import type { RevisionPart, StoredEvent } from './history-records.js';
+
+/** The maximum number of disk lookups of versions for one page. They all run in one event loop turn of about 20 ms. */
+const LOOKUPS_MAX = 8192;
+
+/** The number of events scanned sequentially before switching to a lookup by the keys in the range. */
+export const INITIAL_SCAN_EVENTS = 4096;
+/**
+ * The maximum number of events that a page scans if the range has too many keys to look up. That takes about 0.1 s,
+ * spread over many event loop turns.
+ */
+export const FALLBACK_SCAN_EVENTS = 16 * INITIAL_SCAN_EVENTS;
+
+interface HistoryPageQuery {
+  readonly from: Uint8Array;
+  readonly to: Uint8Array;
+  /** The maximum number of revisions. 0 means as many as fit in a page. */
+  readonly limit: number;
+  /** Include the key's previous value in each event. */
+  readonly previous: boolean;
+}
+
+export class HistoryPageBuilder {
+  protected readonly revisions: RevisionEvents[] = [];
+  protected readonly range: KeyStringRange;
+  /** The state's revision when the page was started. */
+  protected readonly revision: Revision;
+  protected isFull = false;
+  private bytes = 0;
+  private events = 0;
+  private lookups = 0;
+
+  constructor(
+    protected readonly model: StateModel,
+    protected readonly query: HistoryPageQuery,
+  ) {
+    this.range = keyStringRangeOf(query);
+    this.revision = model.revision;
+  }
+
+  protected get compactRevision(): Revision {
+    return this.model.compactRevisionOf(this.range);
+  }
+
+  protected page(next: HistoryPosition | null, revisions = this.revisions): HistoryPage {
+    return {
+      type: 'history',
+      revisions,
+      next,
+      revision: this.revision,
+      compactRevision: this.compactRevision,
+    };
+  }
+
+  /** True if the revision limit rules out any event of this revision. */
+  protected isOverLimit(revision: Revision): boolean {
+    const { limit } = this.query;
+    return limit > 0 && this.revisions.length >= limit && this.revisions.at(-1)?.revision !== revision;
+  }
+
+  /**
+   * Adds an event if its key is in the range. Returns false if the page is full.
+   * @throws StoreError damaged: a version is missing, or was compacted in the meantime
+   */
+  protected takeEvent(part: RevisionPart, stored: StoredEvent): boolean {
+    if (!isIn(stored.key, this.range)) return true;
+    const event = this.resolve(part.revision, stored);
+    const last = this.revisions.at(-1);
+    const begun = last?.revision === part.revision ? last : null;
+    const size = eventBytes(event) + (begun === null ? noteBytes(part.note) : 0);
+    const isFirst = this.events === 0;
+    if (!isFirst && (this.bytes + size > PAGE_BYTES_MAX || this.isEnough())) return false;
+    this.bytes += size;
+    this.events += 1;
+    if (begun !== null) (begun.events as KvEvent[]).push(event);
+    else this.revisions.push({ revision: part.revision, note: part.note, events: [event] });
+    return true;
+  }
+
+  private isEnough(): boolean {
+    return this.events >= PAGE_ENTRIES_MAX || this.lookups >= LOOKUPS_MAX;
+  }
+
+  private resolve(revision: Revision, { kind, key, before }: StoredEvent): KvEvent {
+    const previous = this.query.previous && before > 0 ? this.entry(key, before, revision) : null;
+    if (kind === 'put') return { type: 'put', entry: this.entry(key, revision, null), previous };
+    return { type: 'delete', key: keyBytes(key), modRevision: revision, previous };
+  }
+
+  /**
+   * Returns the entry that this revision wrote for the key. `superseded` is the revision that replaced it, if known.
+   */
+  private entry(key: string, revision: Revision, superseded: Revision | null): Entry {
+    const present = this.model.space.lookup(key);
+    if (present !== null && modRevisionOf(present) === revision) return entryOf(keyBytes(key), present);
+    const inMemory = this.model.space.history.versionOf(key, revision);
+    const record = inMemory?.record ?? this.fromDisk(key, revision, superseded);
+    return entryOf(keyBytes(key), this.model.space.withValue(keyBytes(key), record));
+  }
+
+  private fromDisk(key: string, revision: Revision, superseded: Revision | null): KvRecord {
+    const { model } = this;
+    const read = (logical: Buffer): Buffer | undefined => {
+      this.lookups += 1;
+      return model.onDisk(logical);
+    };
+    const [first, last] = superseded === null ? [revision + 1, model.revision] : [superseded, superseded];
+    return model.spans.find(read, key, revision, first, last).record;
+  }
+}
+
+export function missing(revision: Revision): Error {
+  return damaged(`the history of revision ${revision} is missing`);
+}

@@ -1,0 +1,50 @@
+/**
+ * Tells which keys the compact revision itself put and deleted. etcd's clients may start a watch there, whereas kvd's
+ * history starts after it.
+ *
+ * The answer comes from the revision's record while that is still stored, and afterwards from a copy that the compactor
+ * leaves in memory. Neither is part of the replicated state, so a replica may not know: after a restart or a snapshot,
+ * or if the revision is very large. It then says so, and never returns a part of the revision.
+ */
+import { overlapsSystemKeys, type Revision, type ScanRequest } from '@kvd/protocol';
+import { keyBytes, type Steps } from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import { isIn, keyStringRangeOf } from '../kv/key-range.js';
+import { EVENTS_MAX } from './compacted-revision.js';
+import type { RevisionPart, StoredEvent } from './history-records.js';
+import { RevisionPartReader } from './revision-parts.js';
+
+export interface KeyChange {
+  readonly type: 'put' | 'delete';
+  readonly key: Uint8Array;
+  /** True if the key existed before the change. That version is compacted. */
+  readonly hadPrevious: boolean;
+}
+
+export interface KeyChangesQuery extends Pick<ScanRequest, 'from' | 'to'> {
+  readonly revision: Revision;
+}
+
+/** What a revision did to the keys of a range, in the original order. Null: this replica does not know all of it. */
+export function* keyChangesAt(model: StateModel, query: KeyChangesQuery): Steps<readonly KeyChange[] | null> {
+  const { revision } = query;
+  const range = keyStringRangeOf(query);
+  const events: StoredEvent[] = [];
+  let isComplete = false;
+  // Returns whether to read on. Parts may be repeated; one that does not follow the events so far is skipped.
+  const take = (part: RevisionPart): boolean => {
+    if (part.revision === revision && part.index === events.length) {
+      events.push(...part.events);
+      isComplete = !part.more;
+    }
+    return part.revision <= revision && !isComplete && events.length <= EVENTS_MAX;
+  };
+  if (model.compactedRevision.partsOf(revision).every(take))
+    yield* new RevisionPartReader(model, revision, events.length).read(take);
+  // The events of system keys may have been removed from the record earlier, which leaves no trace in it.
+  const mayLackSome = overlapsSystemKeys(range) && model.mayLack(revision);
+  if (!isComplete || events.length > EVENTS_MAX || mayLackSome) return null;
+  return events
+    .filter(({ key }) => isIn(key, range))
+    .map(({ kind, key, before }) => ({ type: kind, key: keyBytes(key), hadPrevious: before > 0 }));
+}

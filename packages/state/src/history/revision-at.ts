@@ -1,0 +1,89 @@
+/** Finds the last revision at or before a given time. */
+import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
+import type { ClockReading } from '@kvd/replica';
+import { asPromise, run } from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import type { ClockStamp } from './time-index.js';
+import { searchByTime, timeText, ambiguousTimeMessage } from './time-search.js';
+import { RevisionPartReader } from './revision-parts.js';
+
+/** The first pass samples the revisions: at most `SAMPLES_MAX` samples, at least `SAMPLED_MIN` revisions apart. */
+const SAMPLES_MAX = 128;
+const SAMPLED_MIN = 512;
+/** How far ahead the client's clock may be. */
+const CLOCK_SKEW_MAX_MS = 60_000;
+
+/** The result that accompanies an error, and the result for a time before the cluster's first change. */
+export const NO_REVISION: RevisionAt = { type: 'revision-at', revision: 0, madeMs: 0 };
+
+interface RevisionStamp extends ClockStamp {
+  readonly revision: Revision;
+}
+
+/**
+ * @param now the current clock readings, used if the client did not send its own time
+ * @throws KvdError KVD_COMPACTED: the history does not reach back that far. KVD_BAD_REQUEST: the time is ambiguous
+ *   between several revisions, or is in the future
+ */
+export async function revisionAt(
+  model: StateModel,
+  { atMs, nowMs }: Pick<RevisionAtRequest, 'atMs' | 'nowMs'>,
+  { clusterMs, wallMs }: ClockReading,
+): Promise<RevisionAt> {
+  const { store, compactRevision, revision: newest } = model;
+  const present = { clusterMs, wallMs: nowMs || wallMs };
+  if (atMs > present.wallMs + CLOCK_SKEW_MAX_MS)
+    throw bad(`${timeText(atMs)} is in the future: now it is ${timeText(present.wallMs)}`);
+  /** Reads the timestamps from a revision onward, until `take` returns false. */
+  const read = (from: Revision, take: (stamp: RevisionStamp) => boolean): Promise<void> => {
+    const steps = new RevisionPartReader(model, from).read(
+      ({ revision, note }) =>
+        revision < from || take({ revision, clusterMs: note.clusterMs ?? 0, wallMs: note.wallMs }),
+    );
+    return asPromise((done) => run(store, steps, done));
+  };
+  const stride = Math.max(SAMPLED_MIN, Math.ceil((newest - compactRevision) / SAMPLES_MAX));
+  const begin = (part: number): Revision => compactRevision + 1 + part * stride;
+  const { found, stamps, timesMs } = await searchByTime<RevisionStamp>(
+    {
+      count: Math.ceil((newest - compactRevision) / stride),
+      first: async (part) => {
+        let first: RevisionStamp | undefined;
+        await read(begin(part), (stamp) => {
+          if (stamp.revision < begin(part + 1)) first = stamp;
+          return false;
+        });
+        return first;
+      },
+      all: async (part) => {
+        const stamps: RevisionStamp[] = [];
+        await read(begin(part), (stamp) => {
+          if (stamp.revision >= begin(part + 1) || stamp.revision > newest) return false;
+          // Many revisions share the timestamp of one tick.
+          if (stamps.at(-1)?.wallMs === stamp.wallMs) stamps.pop();
+          stamps.push(stamp);
+          return true;
+        });
+        return { stamps };
+      },
+    },
+    present,
+    atMs,
+  );
+  const choices = found.flatMap((index) => {
+    const { revision } = stamps[index] ?? {};
+    return revision === undefined ? [] : [{ revision, madeMs: timesMs[index] ?? 0 }];
+  });
+  const [choice] = choices;
+  if (choice === undefined) {
+    if (compactRevision === 0) return NO_REVISION;
+    const [oldest] = stamps;
+    const begins =
+      oldest && `: it begins with revision ${oldest.revision}, made ${timeText(timesMs[0] ?? 0)}`;
+    throw new KvdError('KVD_COMPACTED', `the history does not go back to ${timeText(atMs)}${begins ?? ''}`);
+  }
+  if (found.length > 1) throw bad(ambiguousTimeMessage(atMs, choices));
+  return { type: 'revision-at', ...choice };
+}
+
+const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);

@@ -1,0 +1,119 @@
+/**
+ * Reads the events of revisions from disk and from memory, both as they were when the read began. Parts that were being
+ * flushed may appear twice, so callers must check the revision numbers.
+ */
+import type { HistoryPosition, Revision } from '@kvd/protocol';
+import { nextPairs, type Pair, type RangeReader, type Steps } from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import { isIn, type KeyStringRange } from '../kv/key-range.js';
+import { KIND_REVISION, kindRange, stateKey } from '../persistence/state-records.js';
+import { decodeRevisions, opened, revisionKey, type RevisionPart } from './history-records.js';
+
+const DISK_PAGE = 128;
+/**
+ * The maximum number of records per backward read. Each has up to 128 parts, and all are decoded in one event loop
+ * turn.
+ */
+const BACK_PAGE_MAX = 16;
+
+/** Returns false to stop. May throw. */
+type PartVisitor = (part: RevisionPart) => boolean;
+
+const partsIn = (pair: Pair): RevisionPart[] => decodeRevisions(...opened(pair));
+
+/** Reads forward from a position in the history. The first parts may precede the position. */
+export class RevisionPartReader {
+  /** Reads the last record that begins at or before the position. */
+  private readonly first: RangeReader;
+  private readonly rest: RangeReader;
+  private readonly memory: readonly (() => readonly RevisionPart[])[];
+
+  constructor({ store, generation, space }: StateModel, revision: Revision, index = 0) {
+    const split = stateKey(generation, revisionKey(revision, index + 1));
+    const all = kindRange(generation, KIND_REVISION, KIND_REVISION);
+    // A flush may finish in another thread between any two of these lines, moving records from memory to disk. The
+    // later part of the history is therefore opened first, and memory last: a record that one reader misses is seen by
+    // the next. In the opposite order, both could miss the record at the position itself.
+    this.rest = store.range({ ...all, gte: split });
+    this.first = store.range({ ...all, lt: split, reverse: true });
+    this.memory = space.history.revisionsFrom(revision);
+  }
+
+  /** May be called only once. */
+  *read(visit: PartVisitor): Steps {
+    try {
+      let pairs = yield* nextPairs(this.first, 1);
+      do {
+        if (!pairs.every((pair) => partsIn(pair).every(visit))) return;
+        pairs = yield* nextPairs(this.rest, DISK_PAGE);
+      } while (pairs.length > 0);
+      this.memory.every((parts) => parts().every(visit));
+    } finally {
+      this.close();
+    }
+  }
+
+  close(): void {
+    this.first.close();
+    this.rest.close();
+  }
+}
+
+/** Reads backward from an event. Returns true if it reached the beginning of the history. */
+export function* readPartsBefore(
+  { store, generation, space }: StateModel,
+  before: HistoryPosition,
+  visit: PartVisitor,
+): Steps<boolean> {
+  const visitAll = (parts: readonly RevisionPart[]): boolean => parts.toReversed().every(visit);
+  const memory = space.history.revisionsBefore(before);
+  const disk = store.range({
+    gte: stateKey(generation, revisionKey(0)),
+    lt: stateKey(generation, revisionKey(before.revision, before.index)),
+    reverse: true,
+  });
+  try {
+    let pairs = yield* nextPairs(disk, 1);
+    if (!memory.every((parts) => visitAll(parts()))) return false;
+    for (let size = 2; pairs.length > 0; size = Math.min(2 * size, BACK_PAGE_MAX)) {
+      if (!pairs.every((pair) => visitAll(partsIn(pair)))) return false;
+      pairs = yield* nextPairs(disk, size);
+    }
+    return true;
+  } finally {
+    disk.close();
+  }
+}
+
+/** A key that has changed after some revision. */
+export interface ChangedKey {
+  /** The revision of the version that the key had then, or 0 if it did not exist. */
+  readonly before: Revision;
+  /** The revision that superseded that version. */
+  readonly by: Revision;
+  /** True if the key currently exists. */
+  readonly exists: boolean;
+}
+
+/**
+ * Finds the keys in a range that changed after a revision, by reading `parts`, which start there. A key's first change
+ * identifies the version before it. Returns null if there were more than `changesMax` changes, counting all keys.
+ */
+export function* changedSince(
+  parts: RevisionPartReader,
+  since: Revision,
+  range: KeyStringRange,
+  changesMax: number,
+): Steps<ReadonlyMap<string, ChangedKey> | null> {
+  const keys = new Map<string, ChangedKey>();
+  let changes = 0;
+  yield* parts.read(({ revision, events }) => {
+    if (revision <= since) return true;
+    changes += events.length;
+    if (changes > changesMax) return false;
+    for (const { key, before, kind } of events)
+      if (isIn(key, range)) keys.set(key, { before, by: revision, ...keys.get(key), exists: kind === 'put' });
+    return true;
+  });
+  return changes > changesMax ? null : keys;
+}

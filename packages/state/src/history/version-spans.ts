@@ -1,0 +1,141 @@
+/**
+ * The on-disk layout of earlier versions. Revisions are partitioned into spans of equal length. A version is stored in
+ * the span of the revision that superseded it, sorted by key within the span.
+ *
+ * Why: this limits write amplification. All new versions go into the last span, so the LevelDB tables of earlier spans
+ *   do not overlap with new data and are not rewritten. If all versions were sorted by key alone, every flush would
+ *   touch the whole history, and LevelDB would rewrite it repeatedly. The cost is that a historical read has to search
+ *   every span since its revision.
+ *
+ * A version that was valid as of revision N was superseded later, if at all, so it is in the span of N + 1 or a later
+ * one. In older data directories it may also be among the versions without spans (identity-file.ts). Those are sorted
+ * by key, and compaction eventually removes them.
+ */
+import type { Revision } from '@kvd/protocol';
+import { damaged, type KeyRange, unseal } from '@kvd/storage';
+import type { KeyStringRange } from '../kv/key-range.js';
+import type { KvRecord } from '../kv/kv-record.js';
+import { stateKey } from '../persistence/state-records.js';
+import {
+  decodeVersion,
+  type Span,
+  spanEnd,
+  type Version,
+  versionKey,
+  versionsFrom,
+} from './history-records.js';
+
+/** About 50 MB per span if versions are 100 bytes each. */
+export const DEFAULT_SPAN_REVISIONS = 2 ** 18;
+
+interface FoundVersion {
+  readonly logical: Buffer;
+  readonly sealed: Buffer;
+  /** A stub if the value is stored separately. */
+  readonly record: KvRecord;
+}
+
+export class VersionSpans {
+  /**
+   * `revisions` is the length of a span, and must never change for a data directory. `writes` selects where new
+   * versions are written; reads check both places.
+   */
+  constructor(
+    private readonly revisions: number,
+    private readonly writes: 'spans' | 'one-order',
+  ) {}
+
+  /** The logical key for a new version of `key`. */
+  keyOf(key: string, { revision, superseded }: Pick<Version, 'revision' | 'superseded'>): Buffer {
+    return versionKey(this.writes === 'spans' ? this.spanOf(superseded) : null, key, revision);
+  }
+
+  /**
+   * Finds the version of `key` that `revision` created, given that a revision from `first` to `last` superseded it.
+   * `read` takes a logical key.
+   * @throws StoreError damaged: the version is missing, or was compacted in the meantime
+   */
+  find(
+    read: (logical: Buffer) => Buffer | undefined,
+    key: string,
+    revision: Revision,
+    first: Revision,
+    last = first,
+  ): FoundVersion {
+    for (const span of [...this.spansOf(first, last), null]) {
+      const logical = versionKey(span, key, revision);
+      const sealed = read(logical);
+      if (sealed === undefined) continue;
+      return { logical, sealed, record: decodeVersion(logical, unseal(logical, sealed).body).record };
+    }
+    throw damaged(`version ${revision} of a key is missing from the history`);
+  }
+
+  /**
+   * Returns groups of ranges in which to search for the version of `key` that was valid as of `revision`. Either the
+   * first pair of a group is that version, or the group does not contain it. `present` is the state's current revision.
+   *
+   * Why: each range is read downward from `revision`. In all spans but the first, every version was superseded after
+   *   `revision`, so the first one found was valid. In the first span, the newest version may have been superseded
+   *   earlier, in which case all older ones were too. Versions without spans form a separate group for the same reason.
+   */
+  rangesAt(generation: number, key: string, revision: Revision, present: Revision): readonly KeyRange[][] {
+    const rangeOf = (span: Span): KeyRange => ({
+      gte: stateKey(generation, versionKey(span, key, 0)),
+      lt: stateKey(generation, versionKey(span, key, revision + 1)),
+      reverse: true,
+    });
+    return [
+      this.spansOf(revision + 1, present)
+        .toReversed()
+        .map(rangeOf),
+      [rangeOf(null)],
+    ];
+  }
+
+  /**
+   * Returns one range per span. Together they contain, among others, all versions in a key range that were valid as of
+   * `revision`.
+   */
+  rangesOf(
+    generation: number,
+    { from, to }: KeyStringRange,
+    revision: Revision,
+    present: Revision,
+  ): readonly Pick<KeyRange, 'gte' | 'lt'>[] {
+    return [...this.spansOf(revision + 1, present), null].map((span) => ({
+      gte: stateKey(generation, versionsFrom(span, from)),
+      lt: stateKey(generation, to === '' ? spanEnd(span) : versionsFrom(span, to)),
+    }));
+  }
+
+  /**
+   * Returns the ranges that contain the versions of `key` created by revisions below `before`, newest first. The
+   * history up to `compacted` has been removed.
+   */
+  rangesBack(
+    generation: number,
+    key: string,
+    before: Revision,
+    compacted: Revision,
+    present: Revision,
+  ): readonly KeyRange[] {
+    return [...this.spansOf(compacted + 1, present).toReversed(), null].map((span) => ({
+      gte: stateKey(generation, versionKey(span, key, 0)),
+      lt: stateKey(generation, versionKey(span, key, before)),
+      reverse: true,
+    }));
+  }
+
+  private spanOf(superseded: Revision): number {
+    return Math.floor(superseded / this.revisions);
+  }
+
+  /** Returns the spans that hold the versions superseded by revisions `first` to `last`. */
+  private spansOf(first: Revision, last: Revision): number[] {
+    const spans: number[] = [];
+    const end = this.spanOf(last);
+    for (let span = this.spanOf(first); span <= end; span += 1) spans.push(span);
+    return spans;
+  }
+}

@@ -1,0 +1,131 @@
+/**
+ * The scan stream that finds the earlier versions in a range that were valid at a revision.
+ *
+ * There are two strategies. The first reads the versions of the keys, which is fast if keys have few versions. The
+ * second reads the changes since the revision, which is fast if there are few. The stream starts with the first. If
+ * that takes long, it tries the second, and abandons it if that takes long as well.
+ */
+import { PAGE_BYTES_MAX, type Revision, type ScanRequest } from '@kvd/protocol';
+import { keyBytes, MergedReader, type Pair, type Steps } from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import { isIn, keyStringRangeOf } from '../kv/key-range.js';
+import type { KvRecord } from '../kv/kv-record.js';
+import { PREFIX_BYTES } from '../persistence/state-records.js';
+import {
+  decodeVersion,
+  keyOfVersion,
+  opened,
+  orderOffset,
+  revisionOfVersion,
+  supersededBy,
+} from './history-records.js';
+import { type ChangedKey, changedSince, RevisionPartReader } from './revision-parts.js';
+import {
+  type ScanItem,
+  type ScanItems,
+  type ScanSource,
+  type PairDecoder,
+  ScanStream,
+  compareKeys,
+  pageCountMax,
+  bytesOf,
+} from '../kv/scan-stream.js';
+
+/** The minimum number of earlier versions to read before trying the second strategy. */
+const READS_MIN = 1024;
+/**
+ * The second strategy is abandoned beyond this many changes, because their versions are looked up in one event loop
+ * turn.
+ */
+const CHANGES_MAX = 4096;
+
+export class PastVersions implements ScanSource {
+  private readonly versions: ScanStream;
+  private readonly changes: RevisionPartReader;
+  private readonly patience: number;
+  private hasTriedChanges = false;
+  /** The result of the second strategy, if there were few enough changes. */
+  private short: ScanItems | null = null;
+
+  constructor(
+    private readonly model: StateModel,
+    private readonly request: ScanRequest,
+    private readonly revision: Revision,
+  ) {
+    const { store, generation, spans, space, revision: present } = model;
+    const range = keyStringRangeOf(request);
+    const { reverse } = request;
+    const memory = new Map<string, KvRecord>();
+    for (const [key, { record }] of space.history.versionsAt(revision, (key) => isIn(key, range)))
+      memory.set(key, record);
+    const ranges = spans.rangesOf(generation, range, revision, present);
+    const readers = ranges.map(({ gte, lt }) => store.range({ gte, lt, reverse }));
+    const reader = new MergedReader(readers, sortKeyOf, reverse);
+    const decode: PairDecoder = (pair) => {
+      const [logical, body] = opened(pair);
+      const valid = revisionOfVersion(logical) <= revision && revision < supersededBy(body);
+      return { key: keyOfVersion(logical), record: valid ? decodeVersion(logical, body).record : null };
+    };
+    const overlay = [...memory].sort(([a], [b]) => compareKeys(request, a, b));
+    this.versions = new ScanStream(request, { overlay, reader, rangeEnd: null, decode, generation });
+    this.changes = new RevisionPartReader(model, revision + 1);
+    this.patience = Math.max(READS_MIN, present - revision);
+  }
+
+  get place(): string | null {
+    return this.versions.place;
+  }
+
+  get isDone(): boolean {
+    return this.short !== null || this.versions.isDone;
+  }
+
+  get end(): string | null {
+    return this.short === null ? this.versions.end : this.short.end;
+  }
+
+  *readOn(): Steps {
+    yield* this.versions.readOn();
+    if (this.isDone || this.hasTriedChanges || this.versions.read <= this.patience) return;
+    this.hasTriedChanges = true;
+    const changed = yield* changedSince(
+      this.changes,
+      this.revision,
+      keyStringRangeOf(this.request),
+      CHANGES_MAX,
+    );
+    this.short = changed && this.first(changed);
+  }
+
+  *finish(end: string | null): Steps<readonly ScanItem[]> {
+    return this.short?.items ?? (yield* this.versions.finish(end));
+  }
+
+  close(): void {
+    this.versions.close();
+    this.changes.close();
+  }
+
+  /** The first of the changed keys, as many as fit into a page. */
+  private first(changed: ReadonlyMap<string, ChangedKey>): ScanItems {
+    const { request } = this;
+    const { space, spans, onDisk } = this.model;
+    const items: ScanItem[] = [];
+    let bytes = 0;
+    for (const [key, { before, by }] of [...changed].sort(([a], [b]) => compareKeys(request, a, b))) {
+      if (before === 0) continue;
+      if (items.length >= pageCountMax(request) || bytes > PAGE_BYTES_MAX) return { items, end: key };
+      const version = space.history.versionOf(key, before) ?? spans.find(onDisk, key, before, by);
+      const record = space.withValue(keyBytes(key), version.record);
+      items.push([key, record]);
+      bytes += bytesOf(key, record, request);
+    }
+    return { items, end: null };
+  }
+}
+
+/** The part of the disk key by which versions of all spans are sorted: key and revision. */
+function sortKeyOf([diskKey]: Pair): Buffer {
+  const logical = diskKey.subarray(PREFIX_BYTES);
+  return logical.subarray(orderOffset(logical));
+}

@@ -1,0 +1,73 @@
+/** @kvd/state: the deterministic state machine, and how its state is stored, read and snapshotted. */
+export { describeLoggedCommand } from './apply/apply-errors.js';
+export { type Decoded, decodeSlot, type PlainCommand } from './apply/batches.js';
+export { applyOffline, BackgroundFlush, flushOffline } from './apply/offline.js';
+export { compacted, StateModel } from './apply/state-model.js';
+export { RightsTable } from './auth/auth-table.js';
+export { decodeRevisions } from './history/history-records.js';
+export type { ClockStamp } from './history/time-index.js';
+export { ambiguousTimeMessage, searchByTime, timeText } from './history/time-search.js';
+export { JournalTable, numberIn, RESTORE_STEP } from './journal/journal-table.js';
+export { DEFAULT_STATE_OPTIONS, type KvStateOptions } from './kv-state-options.js';
+export { KvState } from './kv-state.js';
+export { PLAIN_SCAN } from './kv/key-range.js';
+export type { KeysHash, KeysHashQuery } from './kv/keys-hash.js';
+export {
+  checkRecord,
+  entryOf,
+  inlineRecord,
+  type KvRecord,
+  leaseOf,
+  modRevisionOf,
+  readLease,
+} from './kv/kv-record.js';
+export { LeaseTable } from './lease/lease-table.js';
+export { completed } from './persistence/out-of-line-values.js';
+export {
+  formatStateOps,
+  freshState,
+  type LoadedState,
+  loadState,
+  scrubState,
+  StateRecords,
+} from './persistence/state-loader.js';
+export {
+  ALL_VALUES,
+  emptyHead,
+  FLUSHES_END,
+  flushKey,
+  GENERATION_MAX,
+  generationOf,
+  generationPrefix,
+  generationRanges,
+  isPresent,
+  isRecordKey,
+  KIND_IDEMPOTENCY,
+  KIND_JOURNAL,
+  KIND_KEY,
+  KIND_LEASE,
+  KIND_REVISION,
+  KIND_RIGHTS,
+  KIND_VERSION,
+  kvKey,
+  LAST_VALUE_KEY,
+  leaderFields,
+  NOT_MEASURED,
+  PREFIX_BYTES,
+  presentRange,
+  sealFlush,
+  sealStateHead,
+  STATE_HEAD_KEY,
+  type StateHead,
+  stateHeadCodec,
+  stateKey,
+  unsealFlush,
+  unsealStateHead,
+  userKey,
+} from './persistence/state-records.js';
+export { StateStore } from './persistence/state-store.js';
+export { WriteBack } from './persistence/write-back.js';
+export { IdempotencyTable } from './session/idempotency-table.js';
+export { decodeChunk, encodeItem, type SnapshotItem, StateSnapshot } from './snapshot/snapshot.js';
+export { WitnessState } from './witness-state.js';
+export { createMemoryState } from './memory-state.js';

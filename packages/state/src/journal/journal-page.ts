@@ -1,0 +1,112 @@
+/** Reads a page of a journal: its entries, with the author and time of each. */
+import {
+  type Entry,
+  JOURNAL_END,
+  journalDigits,
+  journalIndex,
+  type JournalPage,
+  journalPrefix,
+  type JournalRequest,
+  KvdError,
+  type Revision,
+  type RevisionNote,
+  type ScanPage,
+} from '@kvd/protocol';
+import type { Steps } from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import { PLAIN_SCAN } from '../kv/key-range.js';
+import { RevisionPartReader } from '../history/revision-parts.js';
+import { scanState } from '../kv/scan.js';
+
+/** Scanning across this many revisions is cheaper than seeking to the next one. */
+const SEEK_THRESHOLD_REVISIONS = 256;
+
+interface JournalScanPage extends ScanPage {
+  readonly numbered: readonly { readonly index: number; readonly entry: Entry }[];
+}
+
+export function* journalPage(
+  model: StateModel,
+  { journal, from, limit }: Pick<JournalRequest, 'journal' | 'from' | 'limit'>,
+): Steps<JournalPage> {
+  const prefix = journalPrefix(journal);
+  const last = model.journals.lastOf(prefix);
+  const { numbered, next, revision } = yield* find(
+    model,
+    prefix,
+    Buffer.from(prefix + journalDigits(from)),
+    limit,
+  );
+  if (from > 0 && from <= last && numbered[0]?.index !== from) {
+    // The entry is missing. That is an error only if all before it are missing, too: single entries may have
+    // been deleted.
+    const [first] = (yield* find(model, prefix, Buffer.from(prefix), 1)).numbered;
+    if (first === undefined || first.index >= from) {
+      const message = `the first entry of journal '${journal}' that is there is ${first?.index ?? last + 1}, not ${from}`;
+      throw new KvdError('KVD_COMPACTED', message);
+    }
+  }
+  const compactRevision = model.compactRevisionOf({ from: prefix, to: prefix + JOURNAL_END });
+  const revisions = [...new Set(numbered.map(({ entry }) => entry.modRevision))].filter(
+    (each) => each > compactRevision,
+  );
+  const notes = yield* notesOf(
+    model,
+    revisions.sort((a, b) => a - b),
+  );
+  const entries = numbered.map(({ index, entry: { value, modRevision } }) => {
+    const { wallMs = 0, principal = '' } = notes.get(modRevision) ?? {};
+    return { index, value, wallMs, principal };
+  });
+  return { type: 'journal', entries, last, more: next !== null, revision };
+}
+
+/**
+ * The key suffix at which a journal's entries end. A key written by hand with a number of 10^15 or more does not raise
+ * `last` (numberInKey). A reader that mistook it for an entry would wait for entries after it, and miss all later ones.
+ */
+function endOf(last: number): string {
+  return journalDigits(Math.max(1e15, last + 1));
+}
+
+/** Finds entries, starting at a key. */
+function* find(model: StateModel, prefix: string, first: Uint8Array, limit: number): Steps<JournalScanPage> {
+  for (let from = first; ; ) {
+    const page = yield* scanState(model, {
+      ...PLAIN_SCAN,
+      from,
+      to: Buffer.from(prefix + endOf(model.journals.lastOf(prefix))),
+      limit,
+    });
+    const numbered = page.entries.flatMap((entry) => {
+      const index = journalIndex(prefix, Buffer.from(entry.key).toString('utf8'));
+      return index === null ? [] : [{ index, entry }];
+    });
+    // A client may have written other keys under the prefix.
+    if (numbered.length > 0 || page.next === null) return { ...page, numbered };
+    from = page.next;
+  }
+}
+
+/** Finds the author and time of these revisions, which must be in ascending order. */
+function* notesOf(
+  model: StateModel,
+  revisions: readonly Revision[],
+): Steps<ReadonlyMap<Revision, RevisionNote>> {
+  const notes = new Map<Revision, RevisionNote>();
+  let wanted = 0;
+  const next = (): Revision => revisions[wanted] ?? Number.POSITIVE_INFINITY;
+  for (const [at, first] of revisions.entries()) {
+    if (at < wanted) continue;
+    wanted = at;
+    yield* new RevisionPartReader(model, first).read(({ revision, note }) => {
+      while (next() < revision) wanted += 1;
+      if (next() === revision) {
+        notes.set(revision, note);
+        wanted += 1;
+      }
+      return next() - Math.max(revision, first) < SEEK_THRESHOLD_REVISIONS;
+    });
+  }
+  return notes;
+}

@@ -1,0 +1,458 @@
+/**
+ * Sequence number allocation and retention for journals. The table holds the last number allocated in each journal, and
+ * in every other numbered key sequence, such as a queue's. Entries are ordinary keys that any client with permission
+ * may delete; allocation continues from this table, so no number is reused. The table is part of the replicated state
+ * and depends only on the log. It is held in memory, and flushes write what changed.
+ *
+ * **A new cluster** restored from a backup, or recovered from the remains of a lost cluster, may be missing numbers
+ * that the old cluster allocated. Its first number is therefore RESTORE_STEP above all known numbers (see `enter()`).
+ * If it has no journal yet, the old cluster may have created one in the meantime. The starting point is then derived
+ * from the slot, because a new cluster's slots are offset by the same amount (SLOT_STEP).
+ */
+import { crc32 } from 'node:zlib';
+import type { ClusterId, Slot } from '@kvd/paxos';
+import {
+  type ClusterMs,
+  encodeAs,
+  UsageByOwner,
+  JOURNAL_PAGE_MAX,
+  journalPrefix,
+  type JournalRetention,
+  JOURNALS_MAX,
+  JOURNALS_PREFIX,
+  type JournalsPage,
+  type JournalsRequest,
+  LEVEL,
+  list,
+  numberInKey,
+  OWNER_BYTES_MAX,
+  record,
+  type Revision,
+  str,
+  uint,
+} from '@kvd/protocol';
+import type { JournalSurplus } from '@kvd/replica';
+import { decodeRecord, extendedRecord, Hash64, keyBytes, seal, type StoreOp, unseal } from '@kvd/storage';
+import { KIND_JOURNAL } from '../persistence/state-records.js';
+import { errorResult, type Failure } from '../apply/batches.js';
+import { logicalKey } from '../apply/table.js';
+import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
+
+/**
+ * The offset of a restored cluster's sequence numbers above the old ones. Its slots and revisions have the same offset.
+ */
+export const RESTORE_STEP = 1_000_000_000;
+/**
+ * In a cluster that has no journal yet, numbering starts at a multiple of this, so that the start does not change with
+ * every slot.
+ */
+const FLOOR_GRANULARITY = RESTORE_STEP / 1000;
+const CLUSTER_ID_BYTES = 32;
+/** The retention period is divided into this many time buckets. An entry's age is known to within one bucket. */
+const TIME_BUCKETS = 16;
+/** One mark for each bucket that overlaps the retention period (at most `TIME_BUCKETS` + 1), plus one older mark. */
+export const MARKS_MAX = TIME_BUCKETS + 2;
+const KEEP_ALL: JournalRetention = { keepEntries: 0, keepMs: 0 };
+
+interface StoredJournal {
+  readonly last: number;
+  /** The token that created the journal (`Asker.owner`). Empty if there was no token. */
+  readonly owner: string;
+  readonly retention: JournalRetention;
+  /** Entries above this number are contiguous. The number of entries below it is unknown. */
+  readonly gap: number;
+  /** When the journal's numbers were allocated. Empty unless keepMs is greater than 0. */
+  readonly marks: readonly JournalTimeMark[];
+}
+
+interface Journal extends Omit<StoredJournal, 'last'> {
+  last: number;
+  /** The prefix of its keys. */
+  readonly prefix: string;
+  /** Hash of the prefix and the owner, neither of which ever changes. */
+  readonly nameHash: number;
+}
+
+const JOURNAL = extendedRecord<
+  Pick<StoredJournal, 'last' | 'owner'>,
+  Pick<StoredJournal, 'retention' | 'gap' | 'marks'>
+>(
+  'journal',
+  { last: uint('last number'), owner: str('owner', OWNER_BYTES_MAX) },
+  {
+    retention: record<JournalRetention>('retention', {
+      keepEntries: uint('entries to keep'),
+      keepMs: uint('ms to keep'),
+    }),
+    gap: uint('end of the last gap'),
+    marks: list(
+      'marks',
+      MARKS_MAX,
+      record<JournalTimeMark>('mark', { last: uint('number'), clusterMs: uint('time') }),
+    ),
+  },
+  () => ({ retention: KEEP_ALL, gap: 0, marks: [] }),
+  ({ retention, gap }) => keepsAll(retention) && gap === 0,
+);
+
+/** The cluster that allocates the sequence numbers, and the number just below the first one it allocates. */
+interface SequenceBase {
+  readonly cluster: ClusterId;
+  readonly floor: number;
+}
+
+const SEQUENCE_BASE = record<SequenceBase>('home of the journals', {
+  cluster: str('cluster', CLUSTER_ID_BYTES),
+  floor: uint('floor'),
+});
+/** The base record is stored under the empty prefix. It exists as soon as any journal does. */
+const SEQUENCE_BASE_KEY = '';
+
+export const TOO_MANY_JOURNALS = errorResult(
+  'KVD_OVERLOADED',
+  `there are ${JOURNALS_MAX} journals and queues`,
+);
+const NO_NUMBER = errorResult(
+  'KVD_BAD_REQUEST',
+  'somebody has put the keys of the next entries: delete those that are none',
+);
+
+export class JournalTable {
+  /** The table's contribution to the content hash. */
+  readonly hash = new Hash64();
+  private readonly journals = new Map<string, Journal>();
+  private readonly journalsOf = new UsageByOwner();
+  /** The prefixes of journals that have a retention limit. */
+  private readonly trimmed = new Set<string>();
+  private home: SequenceBase = { cluster: '', floor: 0 };
+  private hasBase = false;
+  /** The prefixes of journals to write in the next flush. */
+  private readonly dirty = new Set<string>();
+
+  get size(): number {
+    return this.journals.size;
+  }
+
+  get dirtySize(): number {
+    return this.dirty.size;
+  }
+
+  /** Must be called before the commands of each slot, with the cluster that the slot belongs to. */
+  enter(cluster: ClusterId, slot: Slot): void {
+    // This runs for every slot, not only the first: a restarted replica must start numbering where the others do.
+    if (!this.hasBase && this.size === 0) this.home = { cluster, floor: floorAt(slot) };
+    else if (cluster !== this.home.cluster) {
+      this.setBase({ cluster, floor: this.highest() + RESTORE_STEP });
+      for (const journal of this.journals.values()) {
+        const last = journal.last + RESTORE_STEP;
+        if (journal.gap > 0) this.put({ ...journal, last, gap: last });
+      }
+    }
+  }
+
+  has(prefix: string): boolean {
+    return this.journals.has(prefix);
+  }
+
+  /** Returns the last number allocated under the prefix. For a new prefix, returns the number before its first one. */
+  lastOf(prefix: string): number {
+    return Math.max(this.journals.get(prefix)?.last ?? 0, this.home.floor);
+  }
+
+  retentionOf(prefix: string): JournalRetention {
+    return this.journals.get(prefix)?.retention ?? KEEP_ALL;
+  }
+
+  /** Returns up to `max` prefixes that start with `within` and sort after `after`, in order. */
+  prefixes(within: string, after: string, max: number): readonly string[] {
+    const found = [...this.journals.keys()].filter((prefix) => prefix.startsWith(within) && prefix > after);
+    return found.sort().slice(0, max);
+  }
+
+  /** True if the quota owner may create a journal. `begun` is how many it has already created in the same command. */
+  mayBegin(taker: QuotaOwner, begun = 0): boolean {
+    return isWithinSharedLimit(
+      taker,
+      this.journalsOf.of(taker.owner) + begun,
+      this.size + begun,
+      JOURNALS_MAX,
+    );
+  }
+
+  /** Records the last number allocated under the prefix. */
+  give(prefix: string, last: number, { owner }: Pick<QuotaOwner, 'owner'>, now: ClusterMs): void {
+    const journal = this.journals.get(prefix) ?? newJournal(prefix, owner);
+    const { keepMs } = journal.retention;
+    if (journal.last > 0 && keepMs === 0) {
+      // Fast path, taken by nearly all entries: update in place without copying.
+      this.hash.subtract(hashOf(journal));
+      journal.last = last;
+      this.hash.add(hashOf(journal));
+      this.dirty.add(prefix);
+    } else
+      this.put({ ...journal, last, marks: withTimeMark(journal.marks, { last, clusterMs: now }, keepMs) });
+  }
+
+  /**
+   * Records an entry that was written directly by its key, as `kvctl load` does with the entries of another cluster.
+   * The next number allocated will be above it.
+   */
+  note({ prefix, number }: NumberedKey, taker: QuotaOwner, now: ClusterMs): void {
+    const last = this.lastOf(prefix);
+    if (number <= last || !(this.has(prefix) || this.mayBegin(taker))) return;
+    if (number > last + 1)
+      this.put({ ...(this.journals.get(prefix) ?? newJournal(prefix, taker.owner)), gap: number - 1 });
+    this.give(prefix, number, taker, now);
+  }
+
+  /** Sets the retention policy. The age of existing entries is counted from now. */
+  keep(
+    prefix: string,
+    retention: JournalRetention,
+    { owner }: Pick<QuotaOwner, 'owner'>,
+    now: ClusterMs,
+  ): void {
+    const journal = this.journals.get(prefix) ?? newJournal(prefix, owner);
+    const { last } = journal;
+    this.put({ ...journal, retention, marks: withTimeMark([], { last, clusterMs: now }, retention.keepMs) });
+  }
+
+  /** Yields, for each journal, the entries that fall outside its retention policy. */
+  *surplus(now: ClusterMs, prefixes: Iterable<string> = this.trimmed): Generator<JournalSurplus> {
+    for (const prefix of prefixes) {
+      const journal = this.journals.get(prefix);
+      if (journal === undefined || keepsAll(journal.retention)) continue;
+      const { last, retention, gap, marks } = journal;
+      const { keepEntries, keepMs } = retention;
+      // Count only the numbers above the last gap, because the number of entries below it is unknown.
+      const byCount = last - Math.max(this.home.floor, gap) > keepEntries ? last - keepEntries : 0;
+      const byAge = lastAllocatedBy(marks, now - keepMs);
+      const through = keepEntries === 0 ? byAge : keepMs === 0 ? byCount : Math.min(byCount, byAge);
+      if (through > 0) yield { prefix, before: through + 1 };
+    }
+  }
+
+  /**
+   * For a state that has lost records, possibly including the last allocated numbers. Any cluster that continues from
+   * this state starts numbering far above `highest` and all known numbers.
+   */
+  distrust(highest: number): void {
+    this.setBase({ cluster: '', floor: Math.max(this.home.floor, highest) });
+    for (const prefix of this.journals.keys()) this.dirty.add(prefix);
+  }
+
+  /** Returns the changes since the last call, as operations on logical keys, sealed with `flush`. */
+  takeChanges(flush: number): StoreOp[] {
+    const ops = [...this.dirty].map((prefix) => {
+      const key = logicalKey(KIND_JOURNAL, Buffer.from(prefix));
+      const journal = this.journals.get(prefix);
+      return {
+        key,
+        value: seal(key, flush, journal ? encodeAs(JOURNAL, journal) : encodeAs(SEQUENCE_BASE, this.home)),
+      };
+    });
+    this.dirty.clear();
+    return ops;
+  }
+
+  /** Loads one record. @throws StoreError damaged */
+  load(logical: Buffer, sealed: Buffer): void {
+    const { body } = unseal(logical, sealed);
+    const prefix = logical.toString('utf8', 1);
+    if (prefix === SEQUENCE_BASE_KEY) {
+      this.home = decodeRecord(logical, body, SEQUENCE_BASE);
+      this.hasBase = true;
+      this.hash.add(hashOfBase(this.home));
+    } else this.insert(asJournal(prefix, decodeRecord(logical, body, JOURNAL)));
+  }
+
+  private put(journal: Journal): void {
+    if (!this.hasBase) this.setBase(this.home);
+    this.insert(journal);
+    this.dirty.add(journal.prefix);
+  }
+
+  private insert(journal: Journal): void {
+    const { prefix, owner, retention } = journal;
+    const before = this.journals.get(prefix);
+    if (before === undefined) this.journalsOf.add(owner, 1);
+    else this.hash.subtract(hashOf(before));
+    this.journals.set(prefix, journal);
+    this.hash.add(hashOf(journal));
+    if (keepsAll(retention)) this.trimmed.delete(prefix);
+    else this.trimmed.add(prefix);
+  }
+
+  private setBase(home: SequenceBase): void {
+    if (this.hasBase) this.hash.subtract(hashOfBase(this.home));
+    this.home = home;
+    this.hasBase = true;
+    this.hash.add(hashOfBase(home));
+    this.dirty.add(SEQUENCE_BASE_KEY);
+  }
+
+  /**
+   * The highest number that the state machine itself allocated. Numbers written by hand may be far higher, and affect
+   * only their own journal.
+   */
+  private highest(): number {
+    let highest = this.home.floor;
+    for (const { last, gap } of this.journals.values()) if (gap === 0) highest = Math.max(highest, last);
+    return highest;
+  }
+}
+
+export type NumberedKey = NonNullable<ReturnType<typeof numberInKey>>;
+
+/**
+ * Returns the sequence number in a key that has the form of one generated at this cluster version, otherwise null.
+ * `key` is a key string (`keyText()`).
+ */
+export function numberIn(key: string, level = LEVEL): NumberedKey | null {
+  return key.startsWith('kvd/') ? numberInKey(keyBytes(key).toString('utf8'), level) : null;
+}
+
+/**
+ * Allocates the sequence numbers for one command. They take effect when `commit()` is called, together with the
+ * command's changes.
+ */
+export class SequenceAllocator {
+  private readonly last = new Map<string, number>();
+  private begun = 0;
+
+  constructor(
+    private readonly table: JournalTable,
+    private readonly taker: QuotaOwner,
+  ) {}
+
+  /**
+   * Returns the next number under a prefix. `isFree` checks that no key has the number, because a client may have
+   * written keys that the table did not record.
+   */
+  next(prefix: string, isFree: (number: number) => boolean): number | Failure {
+    const before = this.last.get(prefix);
+    if (before === undefined && !this.table.has(prefix)) {
+      if (!this.table.mayBegin(this.taker, this.begun)) return TOO_MANY_JOURNALS;
+      this.begun += 1;
+    }
+    const number = firstFree((before ?? this.table.lastOf(prefix)) + 1, isFree);
+    if (number === null) return NO_NUMBER;
+    this.last.set(prefix, number);
+    return number;
+  }
+
+  commit(now: ClusterMs): void {
+    for (const [prefix, last] of this.last) this.table.give(prefix, last, this.taker, now);
+  }
+}
+
+/**
+ * Returns `from` if it is free, otherwise a free number directly after a used one, or null if there is none. An
+ * exponential search finds the end of a long run in few steps.
+ */
+function firstFree(from: number, isFree: (number: number) => boolean): number | null {
+  if (isFree(from)) return from;
+  let taken = from;
+  let free = from + 1;
+  for (; !isFree(free); free += free - from) {
+    if (free > 2 ** 52) return null;
+    taken = free;
+  }
+  while (free - taken > 1) {
+    const middle = Math.floor((taken + free) / 2);
+    if (isFree(middle)) free = middle;
+    else taken = middle;
+  }
+  return free;
+}
+
+/** Returns the number before the first one of a journal that is created at this slot. */
+function floorAt(slot: Slot): number {
+  return slot < RESTORE_STEP ? 0 : slot - (slot % FLOOR_GRANULARITY);
+}
+
+function keepsAll({ keepEntries, keepMs }: JournalRetention): boolean {
+  return keepEntries === 0 && keepMs === 0;
+}
+
+function newJournal(prefix: string, owner: string): Journal {
+  return asJournal(prefix, { last: 0, owner, retention: KEEP_ALL, gap: 0, marks: [] });
+}
+
+function asJournal(prefix: string, stored: StoredJournal): Journal {
+  return { ...stored, prefix, nameHash: crc32(`${prefix}\0${stored.owner}`) };
+}
+
+// Reused, because hashOf runs twice for every append.
+const scratch = new Hash64();
+
+function hashOf({ nameHash, last, retention, gap, marks }: Journal): Hash64 {
+  scratch.a = 3;
+  scratch.b = 3;
+  scratch.mix(nameHash);
+  scratch.mix(last);
+  scratch.mix(gap);
+  if (keepsAll(retention)) return scratch;
+  scratch.mix(retention.keepEntries);
+  scratch.mix(retention.keepMs);
+  for (const mark of marks) {
+    scratch.mix(mark.last);
+    scratch.mix(mark.clusterMs);
+  }
+  return scratch;
+}
+
+function hashOfBase({ cluster, floor }: SequenceBase): Hash64 {
+  scratch.a = 4;
+  scratch.b = 4;
+  scratch.mix(crc32(cluster));
+  scratch.mix(floor);
+  return scratch;
+}
+
+// Time marks: a compact record of when a journal's numbers were allocated, used to find the entries older than a given
+// time.
+
+/** Records that all numbers up to `last` had been allocated by this time. */
+export interface JournalTimeMark {
+  readonly last: number;
+  readonly clusterMs: ClusterMs;
+}
+
+/**
+ * Returns the marks in ascending order, with the new one added. Returns none if `keepMs` is 0, because entry ages are
+ * then not needed.
+ */
+export function withTimeMark(
+  marks: readonly JournalTimeMark[],
+  next: JournalTimeMark,
+  keepMs: number,
+): readonly JournalTimeMark[] {
+  if (keepMs === 0) return [];
+  const bucketMs = Math.ceil(keepMs / TIME_BUCKETS);
+  const bucketOf = ({ clusterMs }: JournalTimeMark): number => Math.floor(clusterMs / bucketMs);
+  const earlier = marks.filter((mark) => bucketOf(mark) < bucketOf(next));
+  // The newest of the expired marks subsumes the others.
+  const old = earlier.findLastIndex(({ clusterMs }) => clusterMs + keepMs <= next.clusterMs);
+  return [...earlier.slice(Math.max(0, old)), next];
+}
+
+/** Returns the last number known to have been allocated by this time, or 0 if there is none. */
+export function lastAllocatedBy(marks: readonly JournalTimeMark[], clusterMs: ClusterMs): number {
+  return marks.findLast((mark) => mark.clusterMs <= clusterMs)?.last ?? 0;
+}
+
+/** Lists journals. */
+export function journalsPage(
+  table: JournalTable,
+  { after }: Pick<JournalsRequest, 'after'>,
+  revision: Revision,
+): JournalsPage {
+  const behind = after === '' ? '' : journalPrefix(after);
+  const found = table.prefixes(JOURNALS_PREFIX, behind, JOURNAL_PAGE_MAX + 1);
+  const journals = found.slice(0, JOURNAL_PAGE_MAX).map((prefix) => {
+    const name = prefix.slice(JOURNALS_PREFIX.length, -1);
+    return { name, last: table.lastOf(prefix), ...table.retentionOf(prefix) };
+  });
+  return { type: 'journals', journals, more: found.length > journals.length, revision };
+}

@@ -1,0 +1,102 @@
+/**
+ * Counts the keys in a range, either current or as of a revision. It iterates over the keys on disk without reading
+ * their records, and then adjusts the count for the in-memory changes and for the changes since the revision.
+ */
+import type { Revision, ScanRequest } from '@kvd/protocol';
+import { getMany, type KeyCount, keyText, later, type RangeReader, type Steps, wait } from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import { diskRange, type KeyStringRange, keyStringRangeOf } from './key-range.js';
+import { overlayPage, type OverlayPage, mayOverlapRange } from '../persistence/overlay.js';
+import { generationPrefix, kvKey, userKey } from '../persistence/state-records.js';
+import type { Layer } from '../persistence/write-back.js';
+import { changedSince, RevisionPartReader } from '../history/revision-parts.js';
+
+/** A page must not take longer than the time that a leader has to respond to a follower. */
+const PAGE_KEYS = 250_000;
+/** The number of keys counted in one event loop turn. */
+const KEYS_PER_STEP = 8192;
+/** The number of keys looked up in one event loop turn. */
+const LOOKUPS = 1024;
+/** With more than this many changes since the revision, the keys are scanned instead. */
+const CHANGES_MAX = 50_000;
+
+/** `next` is the first key that may not have been counted yet, or null if all have been. */
+interface CountedPage {
+  readonly count: number;
+  readonly next: string | null;
+}
+
+/** False if the request needs more than a count, or if a bulk deletion in its range is not yet on disk. */
+export function isCount(request: ScanRequest, layers: readonly Layer[]): boolean {
+  const { countOnly, limit, reverse, sieve } = request;
+  if (!countOnly || limit > 0 || reverse || sieve !== undefined) return false;
+  const range = keyStringRangeOf(request);
+  return (
+    isEverything(range) || !layers.some((layer) => layer.deleted.some((keys) => mayOverlapRange(keys, range)))
+  );
+}
+
+/** Counts as of `revision`, which must be readable. Returns null if too much has changed since then. */
+export function* countPage(
+  model: StateModel,
+  range: KeyStringRange,
+  revision: Revision,
+  countedKeys = PAGE_KEYS,
+): Steps<CountedPage | null> {
+  const { store, generation, space } = model;
+  const { keys } = space;
+  const overlay = isEverything(range)
+    ? null
+    : overlayPage(range, space.writeBack.layers(), false, Number.POSITIVE_INFINITY, () => true);
+  const reader =
+    overlay && store.range(diskRange(generation, { from: range.from, to: overlay.end ?? range.to }));
+  try {
+    const changed =
+      revision === model.revision
+        ? []
+        : yield* changedSince(new RevisionPartReader(model, revision + 1), revision, range, CHANGES_MAX);
+    if (changed === null) return null;
+    if (reader === null) yield* later(store);
+    const present = overlay && reader && (yield* countPresent(reader, generation, overlay, countedKeys));
+    const next = present?.next ?? null;
+    let count = present?.count ?? keys;
+    for (const [key, { before, exists }] of changed)
+      if (next === null || key < next) count += Number(before > 0) - Number(exists);
+    return { count, next };
+  } finally {
+    reader?.close();
+  }
+}
+
+/** Counts the reader's keys, and adjusts the count for the in-memory changes to them. */
+function* countPresent(
+  reader: RangeReader,
+  generation: number,
+  { changed, end }: OverlayPage,
+  countedKeys: number,
+): Steps<CountedPage> {
+  let count = 0;
+  let last: Buffer | null;
+  do {
+    const counted = yield* wait<KeyCount>((done) => reader.count(Math.min(KEYS_PER_STEP, countedKeys), done));
+    count += counted.count;
+    ({ last } = counted);
+  } while (last !== null && count < countedKeys);
+  const next = last === null ? end : `${keyText(userKey(last))}\0`;
+  const prefix = generationPrefix(generation);
+  const inPage = changed.filter(([key]) => next === null || key < next);
+  for (let at = 0; at < inPage.length; at += LOOKUPS) {
+    const some = inPage.slice(at, at + LOOKUPS);
+    const records = yield* getMany(
+      reader,
+      some.map(([key]) => kvKey(prefix, key)),
+    );
+    for (const [i, [, record]] of some.entries())
+      count += Number(record !== null) - Number(records[i] !== undefined);
+  }
+  return { count, next };
+}
+
+function isEverything({ from, to }: KeyStringRange): boolean {
+  return from === '' && to === '';
+}

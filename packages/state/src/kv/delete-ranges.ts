@@ -1,0 +1,301 @@
+/**
+ * Prefetching and limits for range deletions and range compares. Both have to read a key range from disk, but apply
+ * must not block on disk I/O. `prepare` therefore first loads the on-disk contents of each range in a batch. Apply then
+ * overlays the in-memory changes, including those of earlier commands in the same batch.
+ */
+import {
+  FEW_TXN_RANGES_MAX,
+  type LeaseId,
+  MANY_RANGES_LEVEL,
+  RANGE_COMPARE_KEYS_MAX,
+  TXN_COMPARED_KEYS_MAX,
+} from '@kvd/protocol';
+import {
+  compareText,
+  getMany,
+  keyBytes,
+  keyText,
+  nextPairs,
+  type OrderedStore,
+  type Steps,
+} from '@kvd/storage';
+import { QUEUES } from '../queue/queue-keys.js';
+import { diskRange, keyStringRangeOf } from './key-range.js';
+import { checkRecord } from './kv-record.js';
+import { overlayIn, sizeOfOverlay } from '../persistence/overlay.js';
+import { checkedPair } from '../persistence/state-loader.js';
+import { generationPrefix, kvKey } from '../persistence/state-records.js';
+import type { Layer } from '../persistence/write-back.js';
+import {
+  type DecodedBatch,
+  errorResult,
+  type Failure,
+  isCompare,
+  type PlainCommand,
+  plainOf,
+  type RangeGroup,
+  type RangeRead,
+} from '../apply/batches.js';
+import type { LeaseState, LeaseTable } from '../lease/lease-table.js';
+import { DeleteSet } from './delete-set.js';
+
+/** The limits for a single range deletion. A larger deletion is rejected and deletes nothing. */
+export const DELETE_RANGE_KEYS_MAX = 100_000;
+const DELETE_RANGE_BYTES_MAX = 64 * 1024 * 1024;
+/**
+ * The combined limits for all range deletions in one transaction, and in one slot. Members below MANY_RANGES_LEVEL do
+ * not implement these limits, but cannot exceed them: they accept 4 ranges per transaction and 16 per slot.
+ */
+const TXN_DELETED_KEYS_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_KEYS_MAX;
+const TXN_DELETED_BYTES_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_BYTES_MAX;
+const FEW_RANGES_PER_SLOT = 16;
+const SLOT_DELETED_KEYS_MAX = FEW_RANGES_PER_SLOT * DELETE_RANGE_KEYS_MAX;
+/** The number of records read in one step, which takes a few milliseconds. */
+const LOAD_PAGE = 1024;
+const LEASED_PAGE = 512;
+
+/**
+ * The maximum number of ranges that one slot reads. Commands with further ranges are rejected as overloaded. `level` is
+ * the cluster version at the slot, so that all replicas reject the same commands.
+ */
+export function rangesPerSlotMax(level: number): number {
+  return level >= MANY_RANGES_LEVEL ? 1024 : FEW_RANGES_PER_SLOT;
+}
+
+/** Where a state is stored. */
+export interface StateLocation {
+  readonly store: OrderedStore;
+  readonly generation: number;
+}
+
+/** The on-disk contents of a range, with the in-memory layers that were newer when it was read. */
+export interface LoadedRange {
+  readonly victims: DeleteSet;
+  /** Newest first. Some may have been flushed since, which `victims` does not reflect. */
+  readonly layers: readonly Layer[];
+}
+
+/** The prefetched data that apply needs for the ranges of a batch. */
+export interface PreparedRanges {
+  readonly disk: ReadonlyMap<RangeRead, LoadedRange>;
+  /** Ranges beyond the per-batch limit. Their commands are rejected. */
+  readonly refused: ReadonlySet<RangeRead>;
+  /** The on-disk records of the keys of each large lease that the batch may revoke or expire. */
+  readonly leases: ReadonlyMap<LeaseId, LoadedRange>;
+}
+
+export const NO_RANGES: PreparedRanges = { disk: new Map(), refused: new Set(), leases: new Map() };
+
+/** Returns the maximum number of keys allowed in the range. */
+export function keysMaxOf(range: RangeRead): number {
+  return isCompare(range) ? RANGE_COMPARE_KEYS_MAX : DELETE_RANGE_KEYS_MAX;
+}
+
+/**
+ * Counts the keys in a group's ranges as they are read. Apply processes the ranges in order and rejects the command at
+ * the first one that exceeds a limit, so the later ranges need not be read.
+ */
+export class GroupTally {
+  private deleted = 0;
+  private compared = 0;
+  isTooMuch = false;
+
+  /** `changes` is the number of keys that may have been deleted by the time the command is applied. */
+  constructor(private readonly changes: number) {}
+
+  /** `hidden` is the number of keys read that are already deleted. */
+  add(range: RangeRead, { length }: DeleteSet, hidden: number): void {
+    const keys = Math.max(0, length - hidden);
+    const left = Math.max(0, keys - this.changes);
+    // A key that is deleted in the meantime may appear in many compares, but in only one deletion.
+    if (isCompare(range)) this.compared += left;
+    else this.deleted += keys;
+    this.isTooMuch ||=
+      left > keysMaxOf(range) ||
+      this.compared > TXN_COMPARED_KEYS_MAX ||
+      this.deleted - this.changes > TXN_DELETED_KEYS_MAX;
+  }
+}
+
+/**
+ * Reads the on-disk contents of each range. For a range that is too large, it reads only enough to prove that. The
+ * layers and the batch's other commands may remove some keys (`changes`), so it reads that many more. Every replica
+ * then rejects the same ranges.
+ */
+export function* loadRanges(
+  model: StateLocation,
+  layers: readonly Layer[],
+  groups: readonly RangeGroup[],
+  changes: number,
+): Steps<ReadonlyMap<RangeRead, LoadedRange>> {
+  const disk = new Map<RangeRead, LoadedRange>();
+  for (const group of groups) {
+    const tally = new GroupTally(changes);
+    for (const read of group)
+      if (!tally.isTooMuch) disk.set(read, yield* loadRange(model, layers, read, changes, tally));
+  }
+  return disk;
+}
+
+/** Returns the live keys in the range, or an error if there are too many. `layers` is ordered newest first. */
+export function liveIn(read: RangeRead, layers: readonly Layer[], disk: DeleteSet): DeleteSet | Failure {
+  const range = keyStringRangeOf(read);
+  const { changed, deleted } = overlayIn(range, layers);
+  const live = disk.without(deleted).with([...changed].sort(([a], [b]) => compareText(a, b)));
+  if (isCompare(read)) {
+    if (live.length <= RANGE_COMPARE_KEYS_MAX) return live;
+    const message = `a range that is compared has at most ${RANGE_COMPARE_KEYS_MAX} keys; nothing was changed`;
+    return errorResult('KVD_TOO_LARGE', message);
+  }
+  if (live.length > DELETE_RANGE_KEYS_MAX || live.bytes > DELETE_RANGE_BYTES_MAX) {
+    const limit = `${DELETE_RANGE_KEYS_MAX} keys or ${DELETE_RANGE_BYTES_MAX} bytes`;
+    return errorResult('KVD_TOO_LARGE', `the range has more than ${limit}: delete it in parts`);
+  }
+  return live;
+}
+
+/** The number of keys that a slot's range deletions have deleted so far. */
+export interface SlotTally {
+  deleted: number;
+}
+
+/** Totals the ranges that apply scans for one command. */
+export class CommandTally {
+  private compared = 0;
+  private deleted = 0;
+  private bytes = 0;
+
+  constructor(private readonly inSlot: SlotTally) {}
+
+  /** Adds a range and its keys to the totals. Returns an error if they now exceed a limit. */
+  refusalOf(range: RangeRead, { length, bytes }: DeleteSet): Failure | null {
+    if (isCompare(range)) {
+      this.compared += length;
+      if (this.compared <= TXN_COMPARED_KEYS_MAX) return null;
+      const message = `the ranges that are compared have more than ${TXN_COMPARED_KEYS_MAX} keys together; nothing was changed`;
+      return errorResult('KVD_TOO_LARGE', message);
+    }
+    this.deleted += length;
+    this.bytes += bytes;
+    this.inSlot.deleted += length;
+    if (this.deleted > TXN_DELETED_KEYS_MAX || this.bytes > TXN_DELETED_BYTES_MAX) {
+      const limit = `${TXN_DELETED_KEYS_MAX} keys or ${TXN_DELETED_BYTES_MAX} bytes`;
+      return errorResult(
+        'KVD_TOO_LARGE',
+        `the ranges have more than ${limit} together: delete them in parts`,
+      );
+    }
+    if (this.inSlot.deleted <= SLOT_DELETED_KEYS_MAX) return null;
+    return errorResult('KVD_OVERLOADED', 'too many keys are deleted at once');
+  }
+}
+
+/** Reads the on-disk contents of a range, up to roughly its key limit plus `margin`. */
+export function* loadRange(
+  { store, generation }: StateLocation,
+  layers: readonly Layer[],
+  read: RangeRead,
+  margin: number,
+  tally: GroupTally,
+): Steps<LoadedRange & { readonly isCut: boolean }> {
+  const range = keyStringRangeOf(read);
+  const hidden = sizeOfOverlay(overlayIn(range, layers), range);
+  const keysToReadMax = hidden + keysMaxOf(read) + margin;
+  const victims = new DeleteSet();
+  let keptBytes = 0;
+  const reader = store.range(diskRange(generation, range));
+  try {
+    while (victims.length < keysToReadMax) {
+      const pairs = yield* nextPairs(reader, LOAD_PAGE);
+      if (pairs.length === 0) break;
+      for (const pair of pairs) {
+        const { key, record } = checkedPair(pair);
+        keptBytes += record.length;
+        victims.add(keyText(key), record, keptBytes <= DELETE_RANGE_BYTES_MAX);
+      }
+    }
+  } finally {
+    reader.close();
+  }
+  tally.add(read, victims, hidden);
+  return { victims, layers, isCut: victims.length >= keysToReadMax };
+}
+
+/**
+ * Returns an upper bound on the number of keys that a batch can add to or remove from these ranges. This includes the
+ * side effects of queue commands: a short command can make a queue move a thousand jobs, or delete jobs with all their
+ * steps.
+ */
+export function changesMax(
+  { commands }: DecodedBatch,
+  ranges: readonly RangeRead[],
+  leases: LeaseTable,
+): number {
+  const deletions = ranges.filter((range) => !isCompare(range)).length;
+  let changes = commands.length + Math.min(deletions * DELETE_RANGE_KEYS_MAX, SLOT_DELETED_KEYS_MAX);
+  if (commands.length > 1 && ranges.some(overlapsQueues)) changes += SLOT_DELETED_KEYS_MAX;
+  for (const command of commands.map(plainOf)) {
+    if (command?.type === 'txn') changes += Math.max(command.success.length, command.failure.length);
+    for (const lease of leasesEndedBy(command)) changes += leases.get(lease)?.keys.size ?? 0;
+  }
+  return changes;
+}
+
+function overlapsQueues(read: RangeRead): boolean {
+  const { from, to } = keyStringRangeOf(read);
+  return (from < QUEUES || from.startsWith(QUEUES)) && (to === '' || to > QUEUES);
+}
+
+const NO_LEASES: readonly LeaseId[] = [];
+
+function leasesEndedBy(command: PlainCommand | undefined): readonly LeaseId[] {
+  if (command?.type === 'lease-revoke') return [command.lease];
+  return command?.type === 'expire-leases' ? command.leases : NO_LEASES;
+}
+
+/**
+ * Returns the leases with at least `keysMin` keys that a batch may revoke or expire. The keys of smaller leases are
+ * looked up individually.
+ */
+export function largeLeasesOf({ commands }: DecodedBatch, leases: LeaseTable, keysMin: number): LeaseState[] {
+  const ids = new Set<LeaseId>();
+  for (const decoded of commands) for (const id of leasesEndedBy(plainOf(decoded))) ids.add(id);
+  return [...ids].flatMap((id) => leases.get(id) ?? []).filter(({ keys }) => keys.size >= keysMin);
+}
+
+/**
+ * When a lease is revoked or expires, apply needs the records of all its keys. This prefetches those that are not in
+ * any layer.
+ */
+export function* loadLeased(
+  { store, generation }: StateLocation,
+  layers: readonly Layer[],
+  leases: readonly LeaseState[],
+): Steps<PreparedRanges['leases']> {
+  const prefix = generationPrefix(generation);
+  const isOnDisk = (key: string): boolean => layers.every((layer) => layer.get(key) === undefined);
+  const loaded = new Map<LeaseId, LoadedRange>();
+  if (leases.length === 0) return loaded;
+  const reader = store.range();
+  try {
+    for (const lease of leases) {
+      const keys = [...lease.keys].filter(isOnDisk).sort();
+      const victims = new DeleteSet();
+      for (let from = 0; from < keys.length; from += LEASED_PAGE) {
+        const some = keys.slice(from, from + LEASED_PAGE);
+        const records = yield* getMany(
+          reader,
+          some.map((key) => kvKey(prefix, key)),
+        );
+        for (const [i, key] of some.entries()) {
+          const record = records[i];
+          if (record !== undefined) victims.add(key, checkRecord(keyBytes(key), record));
+        }
+      }
+      loaded.set(lease.id, { victims, layers });
+    }
+    return loaded;
+  } finally {
+    reader.close();
+  }
+}

@@ -1,0 +1,143 @@
+/**
+ * The delete set: the keys of a bulk deletion, in order, with their records. There may be a hundred thousand of them,
+ * so they are stored in a few long arrays and an arena instead of one object each. The hash, the size and the number of
+ * leased keys are accumulated as keys are added, so that the deletion itself is fast (key-space.ts).
+ */
+import { ByteArena, Hash64, lowerBoundIn } from '@kvd/storage';
+import { hashA, hashB, type KvRecord, leaseOf, modRevisionOf, sizeOf } from './kv-record.js';
+
+export class DeleteSet {
+  readonly keys: string[] = [];
+  /** Sum of the records' hashes, for the content hash. */
+  readonly hash = new Hash64();
+  /** Size of all records and values, wherever the values are stored. */
+  bytes = 0;
+  /** Number of keys that belong to a lease. */
+  leased = 0;
+  /** False if some records were dropped to save memory. These have to be looked up again. */
+  isWhole = true;
+  private readonly places: number[] = [];
+  private readonly lengths: number[] = [];
+
+  constructor(private readonly arena: ByteArena = new ByteArena()) {}
+
+  get length(): number {
+    return this.keys.length;
+  }
+
+  /** Adds the next key in order. If `isKept` is false, its record is counted but not retained. */
+  add(key: string, record: KvRecord, isKept = true): void {
+    this.keys.push(key);
+    this.places.push(isKept ? this.arena.add(record) : NOT_KEPT);
+    this.lengths.push(isKept ? record.length : sizeOf(record));
+    this.isWhole &&= isKept;
+    this.bytes += sizeOf(record);
+    this.count(record, 1);
+  }
+
+  /** Returns the record without copying it. It may be a stub. Returns null if it was not retained, or if `i` is -1. */
+  recordAt(i: number): KvRecord | null {
+    const place = this.places[i] ?? NOT_KEPT;
+    return place === NOT_KEPT ? null : this.arena.view(place, this.lengths[i] as number);
+  }
+
+  /** The modRevision of a key's record. Valid only if `isWhole` is true. */
+  revisionAt(i: number): number {
+    return modRevisionOf(this.recordAt(i) as KvRecord);
+  }
+
+  /** Returns the index of the key, or -1 if it is not in the set. */
+  indexOf(key: string): number {
+    const { keys } = this;
+    if (keys.length === 0 || key < (keys[0] as string) || key > (keys.at(-1) as string)) return -1;
+    const place = this.placeOf(key);
+    return keys[place] === key ? place : -1;
+  }
+
+  /** Returns the index of the first key that is greater than or equal to `key` (lower bound). */
+  placeOf(key: string): number {
+    return lowerBoundIn(this.keys, key);
+  }
+
+  /** A copy without the keys of all `others`. */
+  without(others: readonly DeleteSet[]): DeleteSet {
+    if (others.length === 0) return this;
+    const gone = new Uint8Array(this.length);
+    for (const other of others) this.mark(gone, other);
+    const result = this.begin();
+    for (let i = 0; i < this.length; i += 1)
+      if (gone[i] === 1) result.subtractFromTotals(this, i);
+      else result.copy(this, i, i + 1);
+    return result;
+  }
+
+  /** Sets `gone` to 1 for the keys that `other` has too. */
+  private mark(gone: Uint8Array, other: DeleteSet): void {
+    let at = other.placeOf(this.keys[0] ?? '');
+    let i = this.placeOf(other.keys[at] ?? '');
+    while (i < this.length && at < other.length) {
+      const [key, next] = [this.keys[i] as string, other.keys[at] as string];
+      if (key === next) gone[i] = 1;
+      if (key <= next) i += 1;
+      if (next <= key) at += 1;
+    }
+  }
+
+  /** A copy with these changes, which must be in key order. Null removes a key. */
+  with(changes: readonly (readonly [key: string, record: KvRecord | null])[]): DeleteSet {
+    if (changes.length === 0) return this;
+    const result = this.begin();
+    let from = 0;
+    for (const [key, record] of changes) {
+      const place = this.placeOf(key);
+      result.copy(this, from, place);
+      from = place;
+      if (this.keys[place] === key) {
+        result.subtractFromTotals(this, place);
+        from += 1;
+      }
+      if (record !== null) result.add(key, record);
+    }
+    result.copy(this, from, this.length);
+    return result;
+  }
+
+  /** Returns a copy that has no keys but still has the totals of all of them. */
+  private begin(): DeleteSet {
+    const result = new DeleteSet(this.arena);
+    result.isWhole = this.isWhole;
+    result.hash.add(this.hash);
+    result.bytes = this.bytes;
+    result.leased = this.leased;
+    return result;
+  }
+
+  /** Appends keys that the totals already include. */
+  private copy(other: DeleteSet, from: number, to: number): void {
+    for (let i = from; i < to; i += 1) {
+      this.keys.push(other.keys[i] as string);
+      this.places.push(other.places[i] as number);
+      this.lengths.push(other.lengths[i] as number);
+    }
+  }
+
+  private subtractFromTotals(other: DeleteSet, i: number): void {
+    const record = other.recordAt(i);
+    // The totals are not used if a record was not retained.
+    this.bytes -= record === null ? (other.lengths[i] as number) : sizeOf(record);
+    if (record !== null) this.count(record, -1);
+  }
+
+  private count(record: KvRecord, sign: 1 | -1): void {
+    if (sign > 0) this.hash.addHalves(hashA(record), hashB(record));
+    else this.hash.subtractHalves(hashA(record), hashB(record));
+    if (leaseOf(record) !== 0) this.leased += sign;
+  }
+}
+
+const NOT_KEPT = -1;
+
+/** True if the key is in any of the delete sets. */
+export function isDeletedIn(deleted: readonly DeleteSet[], key: string): boolean {
+  return deleted.some((deleteSet) => deleteSet.indexOf(key) >= 0);
+}

@@ -1,0 +1,337 @@
+/**
+ * The multi-version keyspace: the keys, with their history and leases. Every change to keys goes through `commit`,
+ * which creates one revision and updates the hashes, the history, the leases and the watchers. (ARCHITECTURE,
+ * "History")
+ */
+import { isSystemKey, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
+import type { TakenRevision } from '@kvd/replica';
+import { compareText, damaged, type Hash64, keyBytes, type OrderedStore } from '@kvd/storage';
+import { HistoryBuffer } from '../history/history-buffer.js';
+import { HistoryMeter } from '../history/history-meter.js';
+import { EVENT_BYTES, STORED_KEY_BYTES_MAX, type StoredEvent } from '../history/history-records.js';
+import { EventList } from '../history/large-revisions.js';
+import {
+  type Change,
+  checkRecord,
+  entryOf,
+  hashA,
+  hashB,
+  isStub,
+  type KvRecord,
+  leaseOf,
+  modRevisionOf,
+  putRecord,
+  sizeOf,
+} from './kv-record.js';
+import type { KvStateOptions } from '../kv-state-options.js';
+import { generationPrefix, kvKey, type StateHead, stateKey, userKey } from '../persistence/state-records.js';
+import { completed } from '../persistence/out-of-line-values.js';
+import { type Layer, WriteBack } from '../persistence/write-back.js';
+import type { QuotaAccounts } from '../auth/quota-accounts.js';
+import type { LoadedRange } from './delete-ranges.js';
+import type { LeaseState, LeaseTable } from '../lease/lease-table.js';
+import { DeleteSet } from './delete-set.js';
+import { RecentHashes } from './recent-hashes.js';
+
+const NO_LEASE = { id: 0 };
+const BULK_DELETE_KEYS_MIN = 256;
+const FEW_RANGES = 8;
+/** The size of the numeric fields in a revision note, and the overhead of a version beyond its key and record. */
+const NOTE_BYTES = 32;
+const VERSION_BYTES = 48;
+/** The size limit for events that are pending delivery to watchers. */
+const PENDING_EVENT_BYTES_MAX = 64 * 1024 * 1024;
+
+export class KeySpace {
+  readonly writeBack: WriteBack;
+  readonly history = new HistoryBuffer();
+  revision: Revision;
+  keys: number;
+  /** The part of the content hash that covers the records of keys. */
+  readonly hash: Hash64;
+  /** The values of `hash` after earlier revisions. */
+  readonly hashes: RecentHashes;
+  /** Measure the size of the history, separately for the system keyspace and for all other keys. */
+  readonly meters: { readonly others: HistoryMeter; readonly programs: HistoryMeter };
+  private watched = false;
+  private taken: TakenRevision[] = [];
+  /** Size of the records in all events since the last takeRevisions(). */
+  private pendingEventBytes = 0;
+  private readonly generation: number;
+  private readonly prefix: Buffer;
+
+  constructor(
+    private readonly store: OrderedStore,
+    head: StateHead,
+    readonly leases: LeaseTable,
+    private readonly accounts: QuotaAccounts,
+    private readonly options: KvStateOptions,
+  ) {
+    this.generation = head.generation;
+    this.prefix = generationPrefix(head.generation);
+    this.writeBack = new WriteBack(options.cacheBytes);
+    this.revision = head.revision;
+    this.keys = head.keys;
+    this.hash = head.contentHash.clone();
+    this.hashes = new RecentHashes(head.revision);
+    const { others, programs } = head.marks;
+    this.meters = { others: new HistoryMeter(others), programs: new HistoryMeter(programs) };
+  }
+
+  get togetherKeys(): number {
+    return this.options.togetherKeys ?? BULK_DELETE_KEYS_MIN;
+  }
+
+  /**
+   * Returns the record of a key, or null if the key does not exist.
+   * @throws StoreError damaged
+   */
+  lookup(key: string): KvRecord | null {
+    const known = this.writeBack.get(key);
+    return known === undefined ? this.load(key) : known;
+  }
+
+  /**
+   * Returns the record that a change will supersede, or null if the key does not exist. The record may be a stub,
+   * because an on-disk value need not be read in order to become an earlier version.
+   * @throws StoreError damaged
+   */
+  before(key: string): KvRecord | null {
+    const lent = this.lend(key);
+    return lent === null ? null : Buffer.from(lent);
+  }
+
+  /**
+   * Like `before()`, but without a copy. Use it only for a change that is committed before any other lookup. The commit
+   * copies whatever it retains.
+   */
+  lend(key: string): KvRecord | null {
+    const known = this.writeBack.lend(key);
+    return known === undefined ? this.loadStored(key) : known;
+  }
+
+  private load(key: string): KvRecord | null {
+    const stored = this.loadStored(key);
+    if (stored === null || !isStub(stored)) return stored;
+    const record = this.withValue(keyBytes(key), stored);
+    this.writeBack.cache.set(key, record);
+    return record;
+  }
+
+  /** Returns the record as stored on disk. Stubs are not cached. */
+  private loadStored(key: string): KvRecord | null {
+    // A queue can derive a key of any length from a hand-written value. No such key exists, and the cache cannot hold it.
+    if (key.length > STORED_KEY_BYTES_MAX) return null;
+    const diskKey = kvKey(this.prefix, key);
+    const bytes = this.store.get(diskKey);
+    const record = bytes === undefined ? null : checkRecord(userKey(diskKey), bytes);
+    if (record === null || !isStub(record)) this.writeBack.cache.set(key, record);
+    return record;
+  }
+
+  /**
+   * Returns the record with its value, reading the value if it is stored separately.
+   * @throws StoreError damaged
+   */
+  withValue(key: Uint8Array, record: KvRecord): KvRecord {
+    return completed(key, record, (logical) => this.store.get(stateKey(this.generation, logical)));
+  }
+
+  /** Builds the record that a put creates in the next revision. `before` is the current record. */
+  recordOfPut(
+    key: Uint8Array,
+    value: Uint8Array,
+    before: KvRecord | null,
+    account: number,
+    lease: LeaseId = 0,
+  ): KvRecord {
+    const { apartBytes } = this.options;
+    const name = lease === 0 ? NO_LEASE : (this.leases.get(lease) ?? { id: lease });
+    return putRecord(key, value, before, { revision: this.revision + 1, lease: name, apartBytes, account });
+  }
+
+  /** Commits the changes, at most one per key, as one revision. Their records must be built for revision + 1. */
+  commit(changes: readonly Change[], note: RevisionNote): Revision {
+    this.hashes.add(this.hash);
+    this.revision += 1;
+    const events: StoredEvent[] = [];
+    for (const change of changes) events.push(this.change(change));
+    this.measure(changes[0]?.key ?? '', bytesOfNote(note));
+    this.history.active.revisions.add({ revision: this.revision, note, events });
+    if (this.watched) this.tell(changes, note);
+    return this.revision;
+  }
+
+  /** Like `commit()`, for changes that include bulk deletions. */
+  commitLarge(changes: readonly (Change | DeleteSet)[], note: RevisionNote): Revision {
+    this.hashes.add(this.hash);
+    this.revision += 1;
+    const { revision } = this;
+    const events = changes.map((change) => {
+      if (!(change instanceof DeleteSet)) return this.change(change);
+      this.delete(change);
+      return change;
+    });
+    this.history.active.revisions.addLarge(revision, note, new EventList(events));
+    if (this.watched) this.taken.push({ revision, note, events: [], untold: boundingRangeOf(changes) });
+    return revision;
+  }
+
+  /**
+   * Returns the changes that delete these keys: one per key, or a single bulk deletion if there are very many. `ranges`
+   * is the number of ranges deleted at once, which may each be small but large in total.
+   */
+  changesOf(deleteSet: DeleteSet, ranges = 1): readonly (Change | DeleteSet)[] {
+    const togetherKeys = ranges > FEW_RANGES ? this.togetherKeys / FEW_RANGES : this.togetherKeys;
+    if (deleteSet.length >= togetherKeys && deleteSet.isWhole) return [deleteSet];
+    return this.singleChangesOf(deleteSet);
+  }
+
+  private singleChangesOf(deleteSet: DeleteSet): readonly Change[] {
+    return deleteSet.keys.map((key, i) => {
+      const record = deleteSet.recordAt(i);
+      return { key, before: record === null ? this.before(key) : record, after: null };
+    });
+  }
+
+  /**
+   * Returns the same keys with all their records loaded. Whether records were omitted when the range was read depends
+   * on what this replica had flushed, so it must not affect how the keys are deleted.
+   */
+  withAllRecords(deleteSet: DeleteSet): DeleteSet {
+    if (deleteSet.isWhole) return deleteSet;
+    const whole = new DeleteSet();
+    for (const { key, before } of this.singleChangesOf(deleteSet)) whole.add(key, before as KvRecord);
+    return whole;
+  }
+
+  /** Records how much space a change takes in the history. */
+  private measure(key: string, bytes: number): void {
+    this.meters[isSystemKey(key) ? 'programs' : 'others'].add(this.revision, bytes);
+  }
+
+  private delete(deleteSet: DeleteSet): void {
+    const { keys } = deleteSet;
+    const bytes = keys.reduce((sum, { length }) => sum + bytesOfChange(length, 0), deleteSet.bytes);
+    this.measure(keys[0] ?? '', bytes);
+    this.keys -= deleteSet.length;
+    this.hash.subtract(deleteSet.hash);
+    this.history.active.addDeletion(deleteSet, this.revision);
+    this.writeBack.active.delete(deleteSet);
+    if (deleteSet.leased === 0 && this.accounts.isEmpty) return;
+    for (const [i, key] of deleteSet.keys.entries()) {
+      const record = deleteSet.recordAt(i) as KvRecord;
+      this.moveLease(key, leaseOf(record), 0);
+      this.accounts.count(key, record, -1);
+    }
+  }
+
+  /** Returns the changes that delete a lease's keys. `loaded` holds their on-disk records, if they were prefetched. */
+  endOf(lease: LeaseState, loaded: LoadedRange | undefined): readonly (Change | DeleteSet)[] {
+    const keys = [...lease.keys].sort();
+    if (loaded === undefined) return keys.map((key) => ({ key, before: this.before(key), after: null }));
+    const layers = [...new Set([...this.writeBack.layers(), ...loaded.layers])];
+    const deleteSet = new DeleteSet();
+    for (const key of keys) deleteSet.add(key, this.recordIn(key, layers, loaded.victims));
+    return this.changesOf(deleteSet);
+  }
+
+  /**
+   * Returns the record of an existing key, from one of the layers or from disk.
+   * @throws StoreError damaged
+   */
+  private recordIn(key: string, layers: readonly Layer[], disk: DeleteSet): KvRecord {
+    const layer = layers.find((each) => each.get(key) !== undefined);
+    const record = layer === undefined ? disk.recordAt(disk.indexOf(key)) : layer.get(key);
+    if (record) return record;
+    throw damaged('a key of a lease is missing');
+  }
+
+  watchRevisions(wanted: boolean): void {
+    this.watched = wanted;
+    if (!wanted) this.takeRevisions();
+  }
+
+  /**
+   * Returns the revisions since the last call, in order. The newest are omitted if the total size exceeds the limit.
+   */
+  takeRevisions(): readonly TakenRevision[] {
+    const { taken } = this;
+    if (taken.length > 0) this.taken = [];
+    this.pendingEventBytes = 0;
+    return taken;
+  }
+
+  private change({ key, before, after }: Change): StoredEvent {
+    this.measure(key, bytesOfChange(key.length, before === null ? null : sizeOf(before)));
+    if (before === null) this.keys += 1;
+    else {
+      this.hash.subtractHalves(hashA(before), hashB(before));
+      this.history.active.addVersion(key, before, this.revision);
+    }
+    if (after === null) this.keys -= 1;
+    else this.hash.addHalves(hashA(after), hashB(after));
+    if (!this.accounts.isEmpty) {
+      this.accounts.count(key, before, -1);
+      this.accounts.count(key, after, 1);
+    }
+    this.writeBack.set(key, after);
+    this.moveLease(key, before === null ? 0 : leaseOf(before), after === null ? 0 : leaseOf(after));
+    return {
+      kind: after === null ? 'delete' : 'put',
+      key,
+      before: before === null ? 0 : modRevisionOf(before),
+    };
+  }
+
+  private moveLease(key: string, from: LeaseId, to: LeaseId): void {
+    if (from === to) return;
+    if (from !== 0) this.leases.detach(from, key);
+    if (to !== 0) this.leases.attach(to, key);
+  }
+
+  /**
+   * Queues a revision's events for the watchers, with all values. Beyond the size limit nothing is queued, and watchers
+   * read the history page by page instead.
+   */
+  private tell(changes: readonly Change[], note: RevisionNote): void {
+    for (const { before, after } of changes)
+      for (const record of [before, after]) if (record !== null) this.pendingEventBytes += sizeOf(record);
+    if (this.pendingEventBytes > PENDING_EVENT_BYTES_MAX) return;
+    const { revision } = this;
+    this.taken.push({ revision, note, events: changes.map((change) => this.eventOf(change)) });
+  }
+
+  private eventOf({ key, before, after }: Change): KvEvent {
+    const bytes = keyBytes(key);
+    const previous = before === null ? null : entryOf(bytes, this.superseded(key, before));
+    if (after === null) return { type: 'delete', key: bytes, modRevision: this.revision, previous };
+    return { type: 'put', entry: entryOf(bytes, after), previous };
+  }
+
+  /** Returns a copy of the record with its value. Uses the cached value if the record is still in the cache. */
+  private superseded(key: string, record: KvRecord): KvRecord {
+    if (!isStub(record)) return Buffer.from(record);
+    const cached = this.writeBack.cache.get(key);
+    const isSameVersion = cached && modRevisionOf(cached) === modRevisionOf(record);
+    return isSameVersion ? cached : this.withValue(keyBytes(key), record);
+  }
+}
+
+/**
+ * Estimate the space that a revision, and a change to a key, take in the history. `before` is the size of the replaced
+ * record.
+ */
+const bytesOfNote = ({ principal, reason, idempotencyKey }: RevisionNote): number =>
+  NOTE_BYTES + principal.length + reason.length + idempotencyKey.length;
+const bytesOfChange = (key: number, before: number | null): number =>
+  EVENT_BYTES + key + (before === null ? 0 : VERSION_BYTES + key + before);
+
+/** Returns the smallest range that covers all changed keys. */
+function boundingRangeOf(changes: readonly (Change | DeleteSet)[]): TakenRevision['untold'] {
+  const ends = changes.flatMap((change) =>
+    change instanceof DeleteSet ? [change.keys[0] as string, change.keys.at(-1) as string] : [change.key],
+  );
+  const inOrder = ends.sort(compareText);
+  return { from: keyBytes(inOrder[0] ?? ''), to: keyBytes(`${inOrder.at(-1) ?? ''}\0`) };
+}

@@ -1,0 +1,265 @@
+/**
+ * The binary format of a key's record. A small value is stored inline:
+ *
+ *     1 | hash (8) | createRevision (8) | modRevision (8) | version (8) | lease (8) | value
+ *
+ * A large value is stored separately (out of line), under its own key (state-records.ts). It is therefore written only
+ * once, even though its record is written again when it becomes an earlier version. The rest of the record is called a
+ * **stub**. In memory, the stub and the value's record are contiguous:
+ *
+ *     2 | hash .. lease, as above | length of the value (4) |  1 | check of the value (4)   | value
+ *     `------------------------------ stub ------------------------------------------------'
+ *                                                              `-------- the value's record ----'
+ *
+ * The three numbers after the hash take 53 bits each. The 11 bits above each of them hold the key's quota **account**,
+ * lowest bits first (quota-accounts.ts). It is 0 in all records written below QUOTAS_LEVEL.
+ *
+ * The check is the CRC-32 of the value, mixed with its length. The hash covers the key, the numbers and the value,
+ * wherever the value is stored. It is the record's contribution to the content hash, and its on-disk checksum. It
+ * detects any burst of up to 32 flipped bits in the key or the value.
+ *
+ * Known weakness: it does not detect the same bits being flipped in both, at the same distance from their ends. A
+ * single flipped bit can cause that where LevelDB has compressed text that the key and the value share. The checksums
+ * of LevelDB's tables detect such a bit (table-check.ts).
+ */
+import { crc32 } from 'node:zlib';
+import { type Entry, type LeaseId, leaseNumber } from '@kvd/protocol';
+import { damaged, mixA, mixB, nameOf, readU53, writeU53 } from '@kvd/storage';
+
+const INLINE = 1;
+const OUT_OF_LINE = 2;
+const HASH_A = 1;
+const HASH_B = 5;
+const CREATE = 9;
+const MOD = 17;
+const VERSION = 25;
+const LEASE = 33;
+const VALUE = 41;
+const LENGTH = 41;
+/** The offset of the value's own record, if the value is stored separately. */
+const VALUE_RECORD = 45;
+const VALUE_FORMAT = 1;
+const CHECK = 46;
+const STUB_BYTES = 50;
+/** The bits in a number's high word: those that belong to the number, and the spare ones. */
+const HIGH_BITS = 21;
+const SPARE_BITS = 32 - HIGH_BITS;
+const NO_VALUE = new Uint8Array(0);
+
+/**
+ * Values of this size or larger are stored separately. For smaller ones, a second disk read costs more than writing the
+ * value twice.
+ */
+export const DEFAULT_OUT_OF_LINE_BYTES = 512;
+
+/** The bytes of a record, which are immutable. */
+export type KvRecord = Buffer;
+
+/** A change to one key. `after` is null if the key is deleted. */
+export interface Change {
+  /** The key, as a key string. */
+  readonly key: string;
+  readonly before: KvRecord | null;
+  readonly after: KvRecord | null;
+}
+
+interface PutNumbers {
+  readonly revision: number;
+  readonly lease: LeaseName;
+  /** See `DEFAULT_OUT_OF_LINE_BYTES`. At least 1. */
+  readonly apartBytes: number;
+  /** Below 2^32. */
+  readonly account?: number;
+}
+
+/** Builds the record that results from a put. `before` is the key's previous record. */
+export function putRecord(
+  key: Uint8Array,
+  value: Uint8Array,
+  before: KvRecord | null,
+  { revision, lease, apartBytes, account = 0 }: PutNumbers,
+): KvRecord {
+  const isOutOfLine = value.length >= apartBytes;
+  const start = isOutOfLine ? STUB_BYTES : VALUE;
+  const record = Buffer.allocUnsafe(start + value.length);
+  record.writeUInt8(isOutOfLine ? OUT_OF_LINE : INLINE, 0);
+  writeNumber(record, CREATE, before === null ? revision : numberAt(before, CREATE), account);
+  writeNumber(record, MOD, revision, account >>> SPARE_BITS);
+  writeNumber(
+    record,
+    VERSION,
+    before === null ? 1 : numberAt(before, VERSION) + 1,
+    account >>> (2 * SPARE_BITS),
+  );
+  writeLease(record, lease, LEASE);
+  record.set(value, start);
+  const crc = crc32(value);
+  if (isOutOfLine) {
+    record.writeUInt32BE(value.length, LENGTH);
+    record.writeUInt8(VALUE_FORMAT, VALUE_RECORD);
+    record.writeUInt32BE(mixed(crc, value.length), CHECK);
+  }
+  writeHash(record, crc32(key), crc);
+  return record;
+}
+
+/** Writes a number, and above it the lowest SPARE_BITS of `spare`. */
+function writeNumber(record: Buffer, offset: number, value: number, spare: number): void {
+  record.writeUInt32BE(((spare << HIGH_BITS) | Math.floor(value / 2 ** 32)) >>> 0, offset);
+  record.writeUInt32BE(value >>> 0, offset + 4);
+}
+
+const numberAt = (record: KvRecord, offset: number): number =>
+  (record.readUInt32BE(offset) % 2 ** HIGH_BITS) * 2 ** 32 + record.readUInt32BE(offset + 4);
+const spareAt = (record: KvRecord, offset: number): number => record.readUInt32BE(offset) >>> HIGH_BITS;
+
+export const accountOf = (record: KvRecord): number =>
+  (spareAt(record, CREATE) |
+    (spareAt(record, MOD) << SPARE_BITS) |
+    (spareAt(record, VERSION) << (2 * SPARE_BITS))) >>>
+  0;
+
+export const hashA = (record: KvRecord): number => record.readUInt32BE(HASH_A);
+export const hashB = (record: KvRecord): number => record.readUInt32BE(HASH_B);
+
+/** Builds the entry that clients see. With `keysOnly`, the value is omitted. */
+export function entryOf(key: Uint8Array, record: KvRecord, keysOnly = false): Entry {
+  const entry = {
+    key,
+    value: keysOnly ? NO_VALUE : valueOf(record),
+    createRevision: numberAt(record, CREATE),
+    modRevision: numberAt(record, MOD),
+    version: numberAt(record, VERSION),
+    lease: leaseOf(record),
+  };
+  const leaseId = longLeaseId(record, LEASE);
+  return leaseId === undefined ? entry : { ...entry, leaseId };
+}
+
+export const modRevisionOf = (record: KvRecord): number => numberAt(record, MOD);
+export const leaseOf = (record: KvRecord): LeaseId => readLease(record, LEASE);
+/** The record must not be a stub. */
+export const valueOf = (record: KvRecord): Buffer =>
+  record.subarray(isOutOfLine(record) ? STUB_BYTES : VALUE);
+
+/**
+ * The offset of the value in a record read from disk, or null if it is stored separately. The record may be corrupt.
+ */
+export const valueStart = (record: Buffer): number | null => (isOutOfLine(record) ? null : VALUE);
+
+/** Size of record and value, wherever the value is stored. The same on all replicas. */
+export function sizeOf(record: KvRecord): number {
+  return isOutOfLine(record) ? VALUE + record.readUInt32BE(LENGTH) : record.length;
+}
+
+export const valueLengthOf = (record: KvRecord): number => sizeOf(record) - VALUE;
+
+/** True if the value is stored separately on disk. */
+export const isOutOfLine = (record: KvRecord): boolean => record[0] === OUT_OF_LINE;
+
+/** True if these bytes lack the value, so that it has to be read. */
+export const isStub = (record: KvRecord): boolean => isOutOfLine(record) && record.length === STUB_BYTES;
+
+/** The part that is written under the record's own key. Shares the bytes. */
+export const storedOf = (record: KvRecord): KvRecord =>
+  isOutOfLine(record) ? record.subarray(0, STUB_BYTES) : record;
+
+/** The value's own record, if the value is stored separately. Shares the bytes. */
+export const valueRecordOf = (record: KvRecord): Buffer => record.subarray(VALUE_RECORD);
+
+/** Read the check from a value's record and, below, from the corresponding stub. */
+export const checkOfValueRecord = (record: Buffer): number => record.readUInt32BE(CHECK - VALUE_RECORD);
+export const checkOfStub = (stub: KvRecord): number => stub.readUInt32BE(CHECK);
+
+/** Mixes a CRC-32 with a length. The same call turns the result back into the CRC-32. */
+const mixed = (crcOrCheck: number, length: number): number =>
+  (crcOrCheck ^ Math.imul(length, 0x9e3779b1)) >>> 0;
+
+/** Checks the record of a value. @throws StoreError damaged */
+export function checkValueRecord(name: Uint8Array, record: Buffer): void {
+  const start = STUB_BYTES - VALUE_RECORD;
+  const isWellFormed = record.length >= start && record.readUInt8(0) === VALUE_FORMAT;
+  const value = record.subarray(start);
+  if (!isWellFormed || mixed(crc32(value), value.length) !== checkOfValueRecord(record))
+    throw damaged(`the value ${nameOf(name)} fails its checksum`);
+}
+
+/** Joins a stub and its value. @throws StoreError damaged: the value belongs to another stub */
+export function joinRecord(key: Uint8Array, stub: KvRecord, valueRecord: Buffer): KvRecord {
+  checkValueRecord(key, valueRecord);
+  if (checkOfValueRecord(valueRecord) !== checkOfStub(stub))
+    throw damaged(`the value of ${nameOf(key)} belongs to another version`);
+  return Buffer.concat([stub.subarray(0, VALUE_RECORD), valueRecord]);
+}
+
+/** Converts a record whose value is stored separately to one with the value inline. */
+export function inlineRecord(record: KvRecord): KvRecord {
+  if (!isOutOfLine(record)) return record;
+  const inline = Buffer.concat([record.subarray(0, VALUE), valueOf(record)]);
+  inline.writeUInt8(INLINE, 0);
+  return inline;
+}
+
+/**
+ * Checks a record that was read from disk or a snapshot: one with its value, or a stub.
+ * @throws StoreError damaged
+ */
+export function checkRecord(key: Uint8Array, record: Buffer): KvRecord {
+  const isRecord = record.length >= VALUE && (record.readUInt8(0) === INLINE || isStub(record));
+  if (!isRecord) throw damaged(`the record of ${nameOf(key)} has an unknown form`);
+
+  const valueCrc = isStub(record)
+    ? mixed(checkOfStub(record), record.readUInt32BE(LENGTH))
+    : crc32(record.subarray(VALUE));
+  record.copy(SCRATCH, 0, 0, VALUE);
+  writeHash(SCRATCH, crc32(key), valueCrc);
+  if (hashA(SCRATCH) !== hashA(record) || hashB(SCRATCH) !== hashB(record))
+    throw damaged(`the record of ${nameOf(key)} fails its checksum`);
+  return record;
+}
+
+const SCRATCH = Buffer.alloc(VALUE);
+
+/** Hashes the numbers in `record` and the checksums of key and value, and writes the hash into the record. */
+function writeHash(record: Buffer, keyCrc: number, valueCrc: number): void {
+  let a = mixA(keyCrc, valueCrc);
+  let b = mixB(valueCrc, keyCrc);
+  for (let offset = CREATE; offset < VALUE; offset += 4) {
+    const word = record.readUInt32BE(offset);
+    a = mixA(a, word);
+    b = mixB(b, word);
+  }
+  record.writeUInt32BE(a >>> 0, HASH_A);
+  record.writeUInt32BE(b >>> 0, HASH_B);
+}
+
+// The encoding of a lease in keys and records: eight bytes that hold its full id of up to 63 bits. All other code
+// identifies the lease by its number, which is derived from the id (leaseNumber).
+
+export interface LeaseName {
+  readonly id: LeaseId;
+  /** Only if the id is above 2^53 - 1. */
+  readonly leaseId?: bigint;
+}
+
+/** A high word at or above this value belongs to an id above 2^53 - 1. */
+const LONG_FROM = 2 ** HIGH_BITS;
+
+export function leaseName(id: bigint): LeaseName {
+  return id > Number.MAX_SAFE_INTEGER ? { id: leaseNumber(id), leaseId: id } : { id: Number(id) };
+}
+
+export function writeLease(into: Buffer, { id, leaseId }: LeaseName, offset: number): void {
+  if (leaseId === undefined) writeU53(into, id, offset);
+  else into.writeBigUInt64BE(leaseId, offset);
+}
+
+export function readLease(from: Buffer, offset: number): LeaseId {
+  const long = longLeaseId(from, offset);
+  return long === undefined ? readU53(from, offset) : leaseNumber(long);
+}
+
+/** The id if it is above 2^53 - 1. */
+export function longLeaseId(from: Buffer, offset: number): bigint | undefined {
+  return from.readUInt32BE(offset) < LONG_FROM ? undefined : from.readBigUInt64BE(offset);
+}

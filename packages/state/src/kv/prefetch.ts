@@ -1,0 +1,127 @@
+/**
+ * Leader-side prefetch: reads the keys of a range deletion or compare before the command is proposed. Apply must not
+ * block on disk I/O, so these reads have to precede it (delete-ranges.ts). If the leader does them before proposing, no
+ * other command has to wait for them.
+ *
+ * The prefetch does not affect the command's result. Apply combines the prefetched data with the layers written since.
+ * If anything is missing, because another leader proposed the command or much has changed, it is read before apply.
+ */
+import type { Done } from '@kvd/replica';
+import { runInSerialQueue, SerialQueue, type Steps } from '@kvd/storage';
+import { type KeyStringRange, keyStringRangeOf } from './key-range.js';
+import { overlayIn, sizeOfOverlay } from '../persistence/overlay.js';
+import type { Layer } from '../persistence/write-back.js';
+import { isCompare, type RangeGroup, type RangeRead } from '../apply/batches.js';
+import { GroupTally, keysMaxOf, type LoadedRange, loadRange } from './delete-ranges.js';
+import type { StateModel } from '../apply/state-model.js';
+
+/** The limit on keys cached for all in-flight commands together. A single range may exceed it. */
+const CACHED_KEYS_MAX = 800_000;
+/** Prefetched data is dropped after this many flushes, because its command is no longer expected. */
+const FLUSHES_MAX = 64;
+/** Extra keys to read beyond what a command may delete, because earlier commands may remove some. */
+const MARGIN = 150_000;
+
+interface PrefetchedRange extends LoadedRange {
+  readonly range: KeyStringRange;
+  /** True if the disk has more keys in the range. */
+  readonly isCut: boolean;
+  readonly layers: Layer[];
+}
+
+type LoadedRanges = ReadonlyMap<RangeRead, LoadedRange>;
+
+export class RangePrefetcher {
+  private readonly queue = new SerialQueue();
+  private kept: PrefetchedRange[] = [];
+  /** The layers that are newer than the read in progress, or null if no read is in progress. */
+  private layers: Layer[] | null = null;
+  private epoch = 0;
+
+  /**
+   * Reads the ranges of a command. The result is null if the state was replaced. Reads run one at a time, because the
+   * leader has other clients to serve.
+   */
+  read(model: StateModel, groups: readonly RangeGroup[], done: Done<LoadedRanges | null>): void {
+    runInSerialQueue(this.queue, model.store, this.load(model, groups, this.epoch), done);
+  }
+
+  private *load(model: StateModel, groups: readonly RangeGroup[], epoch: number): Steps<LoadedRanges | null> {
+    const loaded = new Map<RangeRead, LoadedRange>();
+    const isAlone = groups.length === 1 && groups[0]?.length === 1;
+    for (const group of groups) {
+      // A command that compares too many keys is rejected, so it is never proposed. The same holds for one that deletes
+      // too many keys, unless that branch is not taken.
+      const margin = isAlone || group.some(isCompare) ? 1 : MARGIN;
+      const tally = new GroupTally(margin - 1);
+      for (const read of group) {
+        if (epoch !== this.epoch || tally.isTooMuch) break;
+        const layers = model.space.writeBack.layers();
+        this.layers = layers;
+        let found;
+        try {
+          found = yield* loadRange(model, layers, read, margin, tally);
+        } finally {
+          this.layers = null;
+        }
+        loaded.set(read, found);
+        if (epoch === this.epoch && (margin > 1 || !found.isCut))
+          this.keep({ ...found, range: keyStringRangeOf(read), layers });
+      }
+    }
+    return epoch === this.epoch ? loaded : null;
+  }
+
+  /**
+   * Returns the prefetched data for the ranges of a batch. Other commands in the batch may remove up to `changes` keys.
+   * A read that stopped early is sufficient if the range would exceed its key limit regardless.
+   */
+  take(ranges: readonly RangeRead[], changes: number): LoadedRanges {
+    const taken = new Map<RangeRead, PrefetchedRange>();
+    if (this.kept.length === 0) return taken;
+    const byRange = new Map<string, PrefetchedRange[]>();
+    for (const prefetched of this.kept) {
+      const name = cacheKeyOf(prefetched.range);
+      const others = byRange.get(name);
+      if (others === undefined) byRange.set(name, [prefetched]);
+      else others.push(prefetched);
+    }
+    for (const command of ranges) {
+      const found = byRange
+        .get(cacheKeyOf(keyStringRangeOf(command)))
+        ?.findLast((prefetched) => isEnough(prefetched, keysMaxOf(command) + changes));
+      if (found !== undefined) taken.set(command, found);
+    }
+    const used = new Set(taken.values());
+    this.kept = this.kept.filter((prefetched) => !used.has(prefetched));
+    return taken;
+  }
+
+  /** Called when a flush begins. Later changes go into the layer `active`. */
+  onFreeze(active: Layer): void {
+    this.layers?.unshift(active);
+    for (const { layers } of this.kept) layers.unshift(active);
+    this.kept = this.kept.filter(({ layers }) => layers.length <= FLUSHES_MAX);
+  }
+
+  /** Called when the state is replaced by another one. */
+  clear(): void {
+    this.epoch += 1;
+    this.kept = [];
+    this.layers = null;
+  }
+
+  private keep(prefetched: PrefetchedRange): void {
+    this.kept.push(prefetched);
+    let keys = this.kept.reduce((sum, { victims }) => sum + victims.length, 0);
+    while (this.kept.length > 1 && keys > CACHED_KEYS_MAX) keys -= this.kept.shift()?.victims.length ?? 0;
+  }
+}
+
+function cacheKeyOf({ from, to }: KeyStringRange): string {
+  return `${from.length} ${from}${to}`;
+}
+
+function isEnough({ range, victims, isCut, layers }: PrefetchedRange, keys: number): boolean {
+  return !isCut || victims.length - sizeOfOverlay(overlayIn(range, layers), range) > keys;
+}

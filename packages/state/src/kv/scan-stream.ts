@@ -1,0 +1,181 @@
+/**
+ * The streams that a range scan merges (scan.ts). A stream yields on-disk records in key order, overlaid with the
+ * in-memory changes to the same keys. It is read in chunks until it has everything that fits in a page.
+ */
+import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, type ScanRequest } from '@kvd/protocol';
+import { compareText, keyBytes, nextPairs, type Pair, type RangeReader, type Steps } from '@kvd/storage';
+import { isStub, type KvRecord, sizeOf } from './kv-record.js';
+import { loadValues } from '../persistence/out-of-line-values.js';
+
+/** The maximum number of keys that one page of a count covers. */
+const COUNT_MAX = 50_000;
+/** A page ends after reading this many records, even if few of them belong in it. */
+const READ_MAX = 50_000;
+/**
+ * The number of records per disk read. Each read has a fixed cost regardless of its size, so a single read covers a
+ * page of 1,024 entries plus the following key, which shows where the next page begins.
+ */
+const DISK_PAGE = 1025;
+const DISK_PAGE_MIN = 64;
+/** The read sizes when a filter (`sieve`) excludes records. Filtering is faster than the disk. */
+const FILTERED_READ_MAX = 8192;
+const FILTERED_DISK_PAGE = 1024;
+
+export type ScanItem = readonly [key: string, record: KvRecord];
+
+export interface ScanItems {
+  /** The items, in any order. Some may be past `end`. */
+  readonly items: readonly ScanItem[];
+  /** Where the next page begins, or null if nothing is left. */
+  readonly end: string | null;
+  /** The number of records that a filter excluded. */
+  readonly leftOut?: number;
+}
+
+export interface ScanSource {
+  /** The last key read. All items before it have been found. Null before the first read. */
+  readonly place: string | null;
+  /** True once the page is full, or the range has no more keys. */
+  readonly isDone: boolean;
+  /** The first key that did not fit into the page. Null if all did. */
+  readonly end: string | null;
+  /** Reads the next chunk. */
+  readOn(): Steps;
+  /** Returns the items before `end` with their values. */
+  finish(end: string | null): Steps<readonly ScanItem[]>;
+  close(): void;
+}
+
+/** Decodes a key-value pair from disk. The record is null if it is to be skipped. */
+export type PairDecoder = (pair: Pair) => { readonly key: string; readonly record: KvRecord | null };
+
+interface ScanStreamInputs {
+  /** The in-memory records, in key order. A null record means that the key does not exist, even if it is on disk. */
+  readonly overlay: readonly (readonly [string, KvRecord | null])[];
+  readonly reader: RangeReader;
+  /** The key at which `overlay` and `reader` end, if that is before the end of the range. Otherwise null. */
+  readonly rangeEnd: string | null;
+  readonly decode: PairDecoder;
+  /** Returns false if the pair can be skipped without decoding it. If absent, no pair can. */
+  readonly mayMatch?: ((pair: Pair) => boolean) | undefined;
+  readonly generation: number;
+}
+
+export class ScanStream implements ScanSource {
+  /** How many records were read from disk. */
+  read = 0;
+  /** How many records, on disk and in memory, are not in the result. */
+  leftOut = 0;
+  place: string | null = null;
+  isDone = false;
+  end: string | null = null;
+  private readonly items: ScanItem[] = [];
+  private readonly countMax: number;
+  /** Index of the next overlay entry. */
+  private position = 0;
+  private bytes = 0;
+
+  constructor(
+    private readonly request: ScanRequest,
+    private readonly parts: ScanStreamInputs,
+  ) {
+    this.countMax = pageCountMax(request);
+  }
+
+  close(): void {
+    this.parts.reader.close();
+  }
+
+  *readOn(): Steps {
+    const missing = this.countMax - this.items.length + 1;
+    const isFiltered = this.parts.mayMatch !== undefined;
+    const wanted = isFiltered ? FILTERED_DISK_PAGE : Math.min(DISK_PAGE, Math.max(DISK_PAGE_MIN, missing));
+    this.takeAll(yield* nextPairs(this.parts.reader, wanted));
+  }
+
+  *finish(end: string | null): Steps<readonly ScanItem[]> {
+    const isBefore = ([key]: ScanItem): boolean => end === null || compareKeys(this.request, key, end) < 0;
+    const items = this.items.filter(isBefore);
+    const { countOnly, keysOnly } = this.request;
+    if (countOnly || keysOnly || !items.some(([, record]) => isStub(record))) return items;
+    const records = items.map(([key, record]) => [keyBytes(key), record] as const);
+    const whole = yield* loadValues(this.parts.reader, this.parts.generation, records);
+    return items.map(([key], i) => [key, whole[i] as KvRecord]);
+  }
+
+  private takeAll(pairs: readonly Pair[]): void {
+    const { mayMatch } = this.parts;
+    for (const [i, pair] of pairs.entries()) {
+      // The last record is always decoded, because it shows how far the stream has advanced.
+      if (mayMatch !== undefined && i < pairs.length - 1 && !mayMatch(pair)) {
+        this.read += 1;
+        this.leftOut += 1;
+      } else if (!this.takeDisk(pair)) return;
+    }
+    if (pairs.length > 0) return;
+    this.isDone = true;
+    if (this.takeOverlayBefore(null)) this.end = this.parts.rangeEnd;
+  }
+
+  /** Returns false when the page is full. */
+  private takeDisk(pair: Pair): boolean {
+    const { key, record } = this.parts.decode(pair);
+    if (!this.takeOverlayBefore(key)) return false;
+    this.read += 1;
+    // A page ends between two keys, never between two versions of one key. Otherwise the next page would begin where
+    // this one did.
+    const readMax = this.parts.mayMatch === undefined ? READ_MAX : FILTERED_READ_MAX;
+    if (this.read > readMax && key !== this.place) return this.stopAt(key);
+    this.place = key;
+    return this.takeOrSkip(key, record);
+  }
+
+  private takeOrSkip(key: string, record: KvRecord | null): boolean {
+    const over = this.parts.overlay[this.position];
+    // Memory overrides all records of the key.
+    if (over?.[0] === key || record === null) return true;
+    return this.take(key, record);
+  }
+
+  /** Adds the overlay entries before `key`, or all remaining ones if it is null. */
+  private takeOverlayBefore(key: string | null): boolean {
+    for (;;) {
+      const over = this.parts.overlay[this.position];
+      if (over === undefined || (key !== null && compareKeys(this.request, over[0], key) >= 0)) return true;
+      if (over[1] === null) this.leftOut += 1;
+      else if (!this.take(over[0], over[1])) return false;
+      this.position += 1;
+    }
+  }
+
+  private take(key: string, record: KvRecord): boolean {
+    const bytes = bytesOf(key, record, this.request);
+    const isFull = this.items.length > 0 && this.bytes + bytes > PAGE_BYTES_MAX;
+    if (isFull || this.items.length >= this.countMax) return this.stopAt(key);
+    this.items.push([key, record]);
+    this.bytes += bytes;
+    return true;
+  }
+
+  private stopAt(key: string): false {
+    this.isDone = true;
+    this.end = key;
+    return false;
+  }
+}
+
+/** Compares two keys in the order of the scan. */
+export function compareKeys({ reverse }: ScanRequest, a: string, b: string): number {
+  return reverse ? compareText(b, a) : compareText(a, b);
+}
+
+export function pageCountMax({ countOnly, limit }: ScanRequest): number {
+  const pageMax = countOnly ? COUNT_MAX : PAGE_ENTRIES_MAX;
+  return limit > 0 ? Math.min(limit, pageMax) : pageMax;
+}
+
+/** How many bytes of a page the item takes. */
+export function bytesOf(key: string, record: KvRecord, { countOnly, keysOnly }: ScanRequest): number {
+  if (countOnly) return 0;
+  return key.length + (keysOnly ? 0 : sizeOf(record));
+}

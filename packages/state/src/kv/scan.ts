@@ -1,0 +1,176 @@
+/**
+ * Range scans: returns a page of keys, either current or as of a revision. A scan merges two streams in key order:
+ * current records that are old enough, and earlier versions that were valid at that revision. No key appears in both.
+ * Each stream reads memory and disk as they were when the page was requested.
+ */
+import {
+  type Entry,
+  PAGE_BYTES_MAX,
+  type Revision,
+  type ScanPage,
+  type ScanRequest,
+  type ScanPrefilter,
+} from '@kvd/protocol';
+import { keyBytes, keyText, type Pair, type Steps } from '@kvd/storage';
+import type { StateModel } from '../apply/state-model.js';
+import { isDeletedIn } from './delete-set.js';
+import { diskRange, keyStringRangeOf } from './key-range.js';
+import { entryOf, modRevisionOf, valueStart } from './kv-record.js';
+import { overlayPage } from '../persistence/overlay.js';
+import { checkedPair } from '../persistence/state-loader.js';
+import { USER_KEY_OFFSET } from '../persistence/state-records.js';
+import {
+  bytesOf,
+  compareKeys,
+  type PairDecoder,
+  type ScanItems,
+  type ScanItem,
+  pageCountMax,
+  type ScanSource,
+  ScanStream,
+} from './scan-stream.js';
+import { PastVersions } from '../history/version-stream.js';
+import { isCount, countPage } from './count.js';
+
+/** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read; also disk errors */
+export function scanState(model: StateModel, request: ScanRequest, countedKeys?: number): Steps<ScanPage> {
+  const page = scanPage(model, request, countedKeys);
+  return request.revision === 0 ? page : model.asOf(request.revision, keyStringRangeOf(request), page);
+}
+
+function* scanPage(model: StateModel, request: ScanRequest, countedKeys?: number): Steps<ScanPage> {
+  const revision = request.revision || model.revision;
+  const counted = isCount(request, model.space.writeBack.layers())
+    ? yield* countPage(model, keyStringRangeOf(request), revision, countedKeys)
+    : null;
+  if (counted === null) return pageOf(yield* findRecords(model, request, revision), request, revision);
+  const { count, next } = counted;
+  return { type: 'page', entries: [], count, next: next === null ? null : keyBytes(next), revision };
+}
+
+/** Finds the records of the next keys as of `revision`, which must be readable. */
+export function* findRecords(model: StateModel, request: ScanRequest, revision: Revision): Steps<ScanItems> {
+  const present = presentStream(model, request, revision);
+  const sources: ScanSource[] = [present];
+  try {
+    if (revision < model.revision) sources.push(new PastVersions(model, request, revision));
+    let end: string | null = null;
+    for (
+      let next: ScanSource | undefined = furthestBehind(sources, end, request);
+      next !== undefined;
+      next = furthestBehind(sources, end, request)
+    ) {
+      yield* next.readOn();
+      end = firstEnd(sources, request);
+    }
+    let items: ScanItem[] = [];
+    for (const source of sources) items = items.concat(yield* source.finish(end));
+    return { items, end, leftOut: request.sieve === undefined ? 0 : present.leftOut };
+  } finally {
+    for (const source of sources) source.close();
+  }
+}
+
+/**
+ * Returns the source that is furthest behind, which is read next, or undefined when the page is complete up to `end`.
+ */
+function furthestBehind(
+  sources: readonly ScanSource[],
+  end: string | null,
+  request: ScanRequest,
+): ScanSource | undefined {
+  const isNeeded = ({ isDone, place }: ScanSource): boolean =>
+    !isDone && (end === null || place === null || compareKeys(request, place, end) < 0);
+  const compare = (a: ScanSource, b: ScanSource): number => {
+    if (a.place === null || b.place === null) return a.place === b.place ? 0 : a.place === null ? -1 : 1;
+    return compareKeys(request, a.place, b.place);
+  };
+  return sources.filter(isNeeded).sort(compare)[0];
+}
+
+/**
+ * Returns where the page ends: before the first key that did not fit in a source's page. Null while there is no such
+ * key.
+ */
+function firstEnd(sources: readonly ScanSource[], request: ScanRequest): string | null {
+  const ends = sources.flatMap(({ isDone, end }) => (isDone && end !== null ? [end] : []));
+  return ends.sort((a, b) => compareKeys(request, a, b))[0] ?? null;
+}
+
+function presentStream(
+  { store, generation, space }: StateModel,
+  request: ScanRequest,
+  revision: Revision,
+): ScanStream {
+  const range = keyStringRangeOf(request);
+  const { reverse, sieve } = request;
+  const isOldEnough = (record: ScanItem[1]): boolean => modRevisionOf(record) <= revision;
+  const max = pageCountMax(request);
+  const inMemory = (key: string, record: ScanItem[1]): boolean =>
+    isOldEnough(record) && (sieve === undefined || mayMatchFilter(sieve, keyBytes(key), 0, record));
+  const {
+    changed: overlay,
+    deleted,
+    end: rangeEnd,
+  } = overlayPage(range, space.writeBack.layers(), reverse, max, inMemory);
+  const read = rangeEnd === null ? {} : reverse ? { from: `${rangeEnd}\0` } : { to: rangeEnd };
+  const reader = store.range({ ...diskRange(generation, { ...range, ...read }), reverse });
+  const decode: PairDecoder = (pair) => {
+    const { key: bytes, record } = checkedPair(pair);
+    const key = keyText(bytes);
+    return { key, record: isOldEnough(record) && !isDeletedIn(deleted, key) ? record : null };
+  };
+  const mayMatch =
+    sieve === undefined
+      ? undefined
+      : ([diskKey, record]: Pair): boolean => mayMatchFilter(sieve, diskKey, USER_KEY_OFFSET, record);
+  return new ScanStream(request, { overlay, reader, rangeEnd, decode, mayMatch, generation });
+}
+
+/**
+ * Matches the filter against a record before it is decoded. Only a match is decoded and checked for corruption. The
+ * user key begins at `start`.
+ */
+function mayMatchFilter(
+  { inKeys, inValues, finds }: ScanPrefilter,
+  key: Buffer,
+  start: number,
+  record: Buffer,
+): boolean {
+  if (inKeys && finds(key, start)) return true;
+  const valueAt = inValues ? valueStart(record) : undefined;
+  return valueAt === null || (valueAt !== undefined && finds(record, valueAt));
+}
+
+/** Merges the items before `end`, as many as fit into a page. */
+function pageOf({ items, end, leftOut = 0 }: ScanItems, request: ScanRequest, revision: Revision): ScanPage {
+  const sorted = items.toSorted(([a], [b]) => compareKeys(request, a, b));
+  let next = end;
+  const entries: Entry[] = [];
+  const countMax = pageCountMax(request);
+  let count = 0;
+  let bytes = 0;
+  for (const [key, record] of sorted) {
+    if (next !== null && compareKeys(request, key, next) >= 0) break;
+    const size = bytesOf(key, record, request);
+    if (count >= countMax || (count > 0 && bytes + size > PAGE_BYTES_MAX)) {
+      next = key;
+      break;
+    }
+    count += 1;
+    bytes += size;
+    if (!request.countOnly) entries.push(entryOf(keyBytes(key), record, request.keysOnly));
+  }
+  return {
+    type: 'page',
+    entries,
+    count: count + leftOut,
+    next: next === null ? null : pageBound(next, request),
+    revision,
+  };
+}
+
+/** Where the next page begins: at the key, or in reverse below its successor. */
+function pageBound(key: string, { reverse }: ScanRequest): Buffer {
+  return keyBytes(reverse ? `${key}\0` : key);
+}

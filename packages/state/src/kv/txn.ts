@@ -1,0 +1,408 @@
+/** Evaluates an atomic transaction and returns its changes and results, without modifying the state. */
+import {
+  type Compare,
+  type CompareNumber,
+  type Comparison,
+  jobOrder,
+  jobPositionKey,
+  JOBS_LEVEL,
+  journalDigits,
+  journalPrefix,
+  LEASE_KEYS_MAX,
+  type LeaseId,
+  parseInt64,
+  partBytesHint,
+  queuePrefix,
+  type RangeCompare,
+  REQUEST_BYTES_MAX,
+  type TxnCommand,
+  type TxnOperation,
+  type TxnOperationResult,
+} from '@kvd/protocol';
+import { asBuffer, keyBytes, keyText } from '@kvd/storage';
+import { freeOrder } from '../queue/free-order.js';
+import type { ReplacedJobs } from '../queue/job-dispatcher.js';
+import { changesOfMove, jobFields } from '../queue/job-changes.js';
+import type { QueueIndex } from '../queue/queue-index.js';
+import { asText, prefixOf } from '../queue/queue-keys.js';
+import type { QueueTable } from '../queue/queue-table.js';
+import { type Change, entryOf, type KvRecord, leaseOf, valueOf } from './kv-record.js';
+import { errorResult, type Failure, type RangeRead } from '../apply/batches.js';
+import type { SequenceAllocator } from '../journal/journal-table.js';
+import type { KeySpace } from './key-space.js';
+import { isDeletedIn, DeleteSet } from './delete-set.js';
+
+export interface TxnEvaluation {
+  readonly succeeded: boolean;
+  readonly changes: readonly (Change | DeleteSet)[];
+  readonly results: readonly TxnOperationResult[];
+  /** New jobs whose ids had other keys before the transaction. The dispatcher deletes those keys. */
+  readonly replaced: ReplacedJobs;
+}
+
+type OperationOf<Type> = Extract<TxnOperation, { readonly type: Type }>;
+
+const CHANGED_TWICE = errorResult('KVD_BAD_REQUEST', 'a transaction changes a key at most once');
+
+const NONE_REPLACED: ReplacedJobs = new Map();
+
+/** Returns the live keys in a range, or the reason why they cannot be deleted or compared. */
+export type LiveKeysResolver = (range: RangeRead) => DeleteSet | Failure;
+
+export function isFailure(done: TxnEvaluation | DeleteSet | Failure): done is Failure {
+  return 'type' in done;
+}
+
+/** The context that a transaction needs besides the keys. */
+export interface TxnEvaluationContext {
+  readonly liveIn: LiveKeysResolver;
+  /** Allocates sequence numbers for journal entries and jobs. */
+  readonly numbers: SequenceAllocator;
+  readonly queues: QueueTable;
+  /** Returns the quota account for a key that the command writes. */
+  readonly accountFor: (key: Uint8Array) => number;
+  /** The cluster version at the slot. */
+  readonly level: number;
+  /** The limit on the total size of the results. Reading stops once it is exceeded. */
+  readonly bytesMax: number;
+  /** The command's position in the log. */
+  readonly position: number;
+  /** The time at which the command was proposed. */
+  readonly wallMs: number;
+}
+
+export function runTxn(
+  space: KeySpace,
+  command: TxnCommand,
+  call: TxnEvaluationContext,
+): TxnEvaluation | Failure {
+  const { liveIn } = call;
+  let succeeded = command.compares.every((compare) => holds(space, compare));
+  for (const compare of command.ranges ?? []) {
+    // Every range is checked, even if a condition has already failed: whether a range is too large must not depend on
+    // other conditions.
+    const live = liveIn(compare);
+    if (isFailure(live)) return live;
+    succeeded &&= holdsInRange(space, compare, live);
+  }
+  const operations = succeeded ? command.success : command.failure;
+  const deletions = operations.filter(({ type }) => type === 'delete-range').length;
+  const branch = new Branch(space, call, deletions);
+  for (const operation of operations) {
+    const failure = branch.run(operation) ?? branch.refuseLarge();
+    if (failure !== null) return failure;
+  }
+  return {
+    succeeded,
+    changes: [...branch.changes.values()],
+    results: branch.results,
+    replaced: branch.replaced ?? NONE_REPLACED,
+  };
+}
+
+class Branch {
+  /** Indexed by key, in order. A bulk deletion is stored under its first key. */
+  readonly changes = new Map<string, Change | DeleteSet>();
+  readonly results: TxnOperationResult[] = [];
+  replaced: Map<string, string> | null = null;
+  /** The `job/ID` keys of the jobs that this branch has added, or has finished without retaining their id. */
+  private jobs: Map<string, 'added' | 'finished'> | null = null;
+  private readonly deleted: DeleteSet[] = [];
+  private readonly attached = new Map<LeaseId, number>();
+  private bytes = 0;
+  private putBytes = 0;
+  /** The number of job ids generated. */
+  private ids = 0;
+
+  constructor(
+    private readonly space: KeySpace,
+    private readonly call: TxnEvaluationContext,
+    /** The number of range deletions in the branch. */
+    private readonly deletions: number,
+  ) {}
+
+  /** Enforces the result size limit. Must be called after each operation. */
+  refuseLarge(): Failure | null {
+    this.bytes += partBytesHint(this.results.at(-1) as TxnOperationResult);
+    const { bytesMax } = this.call;
+    if (this.bytes <= bytesMax) return null;
+    const message = `the results of this transaction take more than ${bytesMax} bytes; nothing was changed`;
+    return errorResult('KVD_TOO_LARGE', message);
+  }
+
+  run(operation: TxnOperation): Failure | null {
+    switch (operation.type) {
+      case 'get': {
+        const record = this.recordOf(keyText(operation.key));
+        // Copy the key, so that a stored result does not retain the buffer of the whole batch.
+        const entry = record === null ? null : entryOf(keyBytes(keyText(operation.key)), record);
+        this.results.push({ type: 'entry', entry });
+        return null;
+      }
+      case 'put':
+        this.results.push({ type: 'put' });
+        return this.put(operation);
+      case 'append':
+        return this.append(operation);
+      case 'enqueue':
+        return this.enqueue(operation);
+      case 'move-job':
+        return this.moveJob(operation);
+      case 'add':
+        return this.add(operation.key, operation.delta);
+      case 'delete': {
+        const key = keyText(operation.key);
+        const before = this.space.before(key);
+        this.results.push({ type: 'deleted', deleted: before === null ? 0 : 1 });
+        return before === null && !this.changes.has(key) ? null : this.change(key, before, null);
+      }
+      case 'delete-range': {
+        const live = this.call.liveIn(operation);
+        if (isFailure(live)) return live;
+        for (const change of this.space.changesOf(live, this.deletions)) {
+          if (change instanceof DeleteSet) this.deleted.push(change);
+          this.changes.set(change instanceof DeleteSet ? (change.keys[0] as string) : change.key, change);
+        }
+        this.results.push({ type: 'deleted', deleted: live.length });
+        return null;
+      }
+    }
+  }
+
+  private recordOf(key: string): KvRecord | null {
+    const change = this.changes.get(key);
+    if (change !== undefined) return change instanceof DeleteSet ? null : change.after;
+    return isDeletedIn(this.deleted, key) ? null : this.space.lookup(key);
+  }
+
+  private recordOfPut(key: Uint8Array, value: Uint8Array, before: KvRecord | null, lease: LeaseId): KvRecord {
+    return this.space.recordOfPut(key, value, before, this.call.accountFor(key), lease);
+  }
+
+  /** The decoder rejects branches that name a key twice, but some of these keys are generated by the state machine. */
+  private change(key: string, before: KvRecord | null, after: KvRecord | null): Failure | null {
+    if (this.changes.has(key)) return CHANGED_TWICE;
+    this.changes.set(key, { key, before, after });
+    return null;
+  }
+
+  private put(operation: OperationOf<'put'>): Failure | null {
+    const { keeps, keepLease = keeps?.lease } = operation;
+    const key = keyText(operation.key);
+    const before = keeps?.value ? this.space.lookup(key) : this.space.before(key);
+    if (keeps && before === null) return errorResult('KVD_NOT_FOUND', 'there is no such key');
+    const refusal = operation.lease === 0 ? null : this.attach(operation.lease, key);
+    if (refusal !== null) return refusal;
+    const value = keeps?.value && before !== null ? valueOf(before) : operation.value;
+    // A short command must not write more than a long one could.
+    this.putBytes += value.length;
+    if (this.putBytes > REQUEST_BYTES_MAX)
+      return errorResult('KVD_TOO_LARGE', 'the values that are kept are too large together');
+    const lease = keepLease && before !== null ? leaseOf(before) : operation.lease;
+    return this.change(key, before, this.recordOfPut(operation.key, value, before, lease));
+  }
+
+  private append({ journal, value }: OperationOf<'append'>): Failure | null {
+    const prefix = journalPrefix(journal);
+    const index = this.nextNumber(prefix, journalDigits);
+    if (typeof index !== 'number') return index;
+    this.results.push({ type: 'appended', index });
+    return this.write(prefix + journalDigits(index), value);
+  }
+
+  private enqueue(operation: OperationOf<'enqueue'>): Failure | null {
+    const { queue, data, id, delayMs, terms } = operation;
+    const prefix = queuePrefix(queue);
+    const jobs = `${prefix}job/`;
+    const name = id === '' ? this.freeId(jobs) : id;
+    const job = keyText(Buffer.from(jobs + name));
+    const { wallMs, level, queues } = this.call;
+    const queueIndex = level < JOBS_LEVEL ? undefined : queues.get(asText(queue));
+    const isOver = queueIndex?.isOver(asText(name), wallMs) === true;
+    const inBranch = this.jobs?.get(job);
+    const added = inBranch === undefined ? isOver || this.recordOf(job) === null : inBranch === 'finished';
+    this.results.push({ type: 'enqueued', id: name, added });
+    if (!added) return null;
+    const rest = `,${jobFields(operation, level < JOBS_LEVEL ? null : wallMs)}}`;
+    const record = Buffer.concat([Buffer.from('{"data":'), data, Buffer.from(rest)]);
+    const laterMs = delayMs === 0 ? 0 : Math.min(wallMs + delayMs, Number.MAX_SAFE_INTEGER);
+    const startMs = terms?.startMs ?? 0;
+    const dueMs = Math.max(laterMs, startMs > wallMs ? startMs : 0);
+    const keySuffixOf = (each: number): string => jobPositionKey(jobOrder(each, terms?.priority), dueMs);
+    const number = this.nextNumber(prefix, keySuffixOf);
+    if (typeof number !== 'number') return number;
+    // The branch may have finished a job with the same id. Both steps together count as one change to its key.
+    this.changes.delete(job);
+    const failure =
+      this.write(jobs + name, record) ?? this.write(prefix + keySuffixOf(number), Buffer.from(name));
+    if (failure !== null) return failure;
+    if (!queues.isStrict) return isOver ? this.clear(queueIndex as QueueIndex, asText(name)) : null;
+    this.noteJob(job, 'added');
+    if (queueIndex?.hasKeysOf(asText(name)) === true) {
+      this.replaced ??= new Map();
+      this.replaced.set(job, asText(prefix + keySuffixOf(number)));
+    }
+    return null;
+  }
+
+  private noteJob(key: string, what: 'added' | 'finished'): void {
+    this.jobs ??= new Map();
+    this.jobs.set(key, what);
+  }
+
+  /** Below STRICT_QUEUES_LEVEL: deletes the retained keys of a finished job whose id is being reused. */
+  private clear(queue: QueueIndex, id: string): Failure | null {
+    for (const key of queue.keysOf(id)) {
+      const failure = this.changeTo(`${prefixOf(queue.name)}${key}`, null);
+      if (failure !== null) return failure;
+    }
+    return null;
+  }
+
+  private moveJob(operation: OperationOf<'move-job'>): Failure | null {
+    const { queue: name, to, claim, keepMs } = operation;
+    const { wallMs, numbers, queues } = this.call;
+    const id = asText(operation.id);
+    const queue = queues.get(asText(name));
+    const job = `${prefixOf(asText(name))}job/${id}`;
+    // The index still describes the job that had the id before this branch replaced it.
+    const location = this.jobs?.get(job) === 'added' ? undefined : queue?.locationOf(id);
+    const isHeld = location?.state === 'running' && (claim === 0 || claim === queue?.claimOf(id));
+    const mayRequeue =
+      to === 'waiting' && claim === 0 && (location?.state === 'failed' || location?.state === 'delayed');
+    const moved = isHeld || mayRequeue;
+    this.results.push({ type: 'job-moved', moved });
+    if (!moved || queue === undefined || location === undefined) return null;
+    const order = freeOrder(queue, location.order, numbers);
+    if (typeof order !== 'string') return order;
+    const prefix = prefixOf(queue.name);
+    const tries = isDeletedIn(this.deleted, `${prefix}tries/${id}`) ? 0 : (queue.extras.of(id).tries ?? 0);
+    const { isStrict } = queues;
+    for (const [key, value] of changesOfMove(operation, { ...location, order, tries, wallMs, isStrict })) {
+      const failure = this.changeTo(prefix + key, value);
+      if (failure !== null) return failure;
+    }
+    if (isStrict && to === 'done' && keepMs === 0) this.noteJob(job, 'finished');
+    return null;
+  }
+
+  /** Puts or deletes a key generated by the state machine. */
+  private changeTo(key: string, value: Uint8Array | null): Failure | null {
+    const before = this.space.before(key);
+    if (value === null) return before === null ? null : this.change(key, before, null);
+    return this.change(key, before, this.recordOfPut(keyBytes(key), value, before, 0));
+  }
+
+  /** Returns the next sequence number under a prefix. The callback returns the key suffix for a number. */
+  private nextNumber(prefix: string, keySuffixOf: (number: number) => string): number | Failure {
+    const isFree = (number: number): boolean =>
+      this.space.lend(keyText(Buffer.from(prefix + keySuffixOf(number)))) === null;
+    return this.call.numbers.next(prefix, isFree);
+  }
+
+  /**
+   * Generates an unused job id, in a form that a client would not choose (as it might choose a row number from its
+   * database). The id consists of the time and the command's position in the log, with a counter appended for further
+   * jobs of the same command.
+   */
+  private freeId(jobs: string): string {
+    const { level, position, wallMs } = this.call;
+    const first = level < JOBS_LEVEL ? `${position}` : `auto-${wallMs.toString(36)}-${position.toString(36)}`;
+    for (;;) {
+      this.ids += 1;
+      const id = this.ids === 1 ? first : `${first}.${this.ids}`;
+      if (this.recordOf(keyText(Buffer.from(jobs + id))) === null) return id;
+    }
+  }
+
+  /** Writes a key generated by the state machine. */
+  private write(name: string, value: Uint8Array): Failure | null {
+    return this.changeTo(keyText(Buffer.from(name)), value);
+  }
+
+  private attach(lease: LeaseId, key: string): Failure | null {
+    const state = this.space.leases.get(lease);
+    if (state === undefined) return noLease(lease);
+    if (state.keys.has(key)) return null;
+    const attached = (this.attached.get(lease) ?? 0) + 1;
+    this.attached.set(lease, attached);
+    if (state.keys.size + attached <= LEASE_KEYS_MAX) return null;
+    return errorResult('KVD_TOO_LARGE', `a lease has at most ${LEASE_KEYS_MAX} keys`);
+  }
+
+  private add(bytes: Uint8Array, delta: bigint): Failure | null {
+    const key = keyText(bytes);
+    const before = this.space.lookup(key);
+    const present = before === null ? 0n : parseInt64(valueOf(before).toString('latin1'));
+    if (present === null)
+      return errorResult('KVD_NOT_AN_INTEGER', 'the value is not a decimal integer of 64 bits');
+    const sum = parseInt64((present + delta).toString());
+    if (sum === null) return errorResult('KVD_NOT_AN_INTEGER', `${present} + ${delta} has more than 64 bits`);
+    const value = Buffer.from(sum.toString(), 'latin1');
+    const lease = before === null ? 0 : leaseOf(before);
+    this.results.push({ type: 'added', value: sum });
+    return this.change(key, before, this.recordOfPut(bytes, value, before, lease));
+  }
+}
+
+export function noLease(lease: LeaseId): Failure {
+  return errorResult('KVD_LEASE_NOT_FOUND', `lease ${lease} has expired, was revoked or never was`);
+}
+
+function holds(space: KeySpace, compare: Compare): boolean {
+  const record = space.lookup(keyText(compare.key));
+  switch (compare.target) {
+    case 'exists':
+      return (record !== null) === compare.exists;
+    case 'value': {
+      if (record === null) return compare.comparison === '!=';
+      return compares(Buffer.compare(valueOf(record), asBuffer(compare.value)), compare.comparison);
+    }
+    default: {
+      const number = record === null ? 0 : numberIn(record, compare.target);
+      return compares(number - compare.number, compare.comparison);
+    }
+  }
+}
+
+/** `live` holds the keys in the range. */
+function holdsInRange(space: KeySpace, compare: RangeCompare, live: DeleteSet): boolean {
+  if (compare.target === 'value')
+    return live.keys.every((key) => holds(space, { ...compare, key: keyBytes(key) }));
+  const { target, comparison, number } = compare;
+  if (target === 'count') return compares(live.length - number, comparison);
+  return live.keys.every((key, i) => {
+    const record = live.recordAt(i) ?? space.lookup(key);
+    return record !== null && compares(numberIn(record, target) - number, comparison);
+  });
+}
+
+const NO_KEY = keyBytes('');
+
+function numberIn(record: KvRecord, target: CompareNumber): number {
+  const entry = entryOf(NO_KEY, record, true);
+  switch (target) {
+    case 'version':
+      return entry.version;
+    case 'create-revision':
+      return entry.createRevision;
+    case 'mod-revision':
+      return entry.modRevision;
+    case 'lease':
+      return entry.lease;
+  }
+}
+
+/** `order` is negative, zero or positive if the stored value is lower, equal or higher. */
+function compares(order: number, comparison: Comparison): boolean {
+  switch (comparison) {
+    case '=':
+      return order === 0;
+    case '!=':
+      return order !== 0;
+    case '<':
+      return order < 0;
+    case '>':
+      return order > 0;
+  }
+}

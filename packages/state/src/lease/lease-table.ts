@@ -1,0 +1,315 @@
+/**
+ * The lease table: leases, whose TTLs run on cluster time, and the keys attached to them. The table is part of the
+ * replicated state and depends only on the log. It is held in memory, and flushes write what changed.
+ *
+ * A lease does not expire by itself. The leader proposes its expiry and apply checks that it is due, so no replica's
+ * local clock decides.
+ */
+import {
+  type ClusterMs,
+  encodeAs,
+  UsageByOwner,
+  LEASE_PAGE_MAX,
+  type LeaseId,
+  LEASES_MAX,
+  type LeasesPage,
+  OWNER_BYTES_MAX,
+  PAGE_BYTES_MAX,
+  type Revision,
+  str,
+  uint,
+} from '@kvd/protocol';
+import {
+  damaged,
+  decodeRecord,
+  extendedRecord,
+  Hash64,
+  keyBytes,
+  keyText,
+  numberKey,
+  recordHash,
+  type StoreOp,
+  U53_BYTES,
+  unseal,
+} from '@kvd/storage';
+import { type LeaseName, longLeaseId, readLease, writeLease } from '../kv/kv-record.js';
+import { KIND_LEASE, KIND_LEASED } from '../persistence/state-records.js';
+import { sortMap, Table } from '../apply/table.js';
+import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
+
+export interface LeaseState extends LeaseName {
+  readonly ttlMs: number;
+  readonly expiresMs: ClusterMs;
+  /** The token that the lease was granted to (`Asker.owner`). Empty if there was no token. */
+  readonly owner: string;
+  /** The attached keys, as key strings. */
+  readonly keys: Set<string>;
+  /** The part of the content hash that covers the records of its keys. */
+  readonly keysHash: Hash64;
+}
+
+const LEASE_PREFIX = String.fromCharCode(KIND_LEASE);
+const LEASED_PREFIX = String.fromCharCode(KIND_LEASED);
+const EMPTY = new Uint8Array(0);
+const DUE_KEYS_MAX = 10_000;
+
+const LEASE = extendedRecord<Pick<LeaseState, 'ttlMs' | 'expiresMs'>, Pick<LeaseState, 'owner'>>(
+  'lease',
+  { ttlMs: uint('time to live'), expiresMs: uint('end') },
+  // Absent for leases granted without a token, and in older data directories.
+  { owner: str('owner', OWNER_BYTES_MAX) },
+  () => ({ owner: '' }),
+  ({ owner }) => owner === '',
+);
+
+export class LeaseTable extends Table {
+  /** The leases by id, in ascending order while `isInOrder` is true. */
+  private readonly leases = new Map<LeaseId, LeaseState>();
+  private readonly leasesOf = new UsageByOwner();
+  private isInOrder = true;
+  /** An upper bound on the ids in `leases`. */
+  private highest: LeaseId = 0;
+
+  /** Revoked or expired leases, by id, whose key attachment records have yet to be deleted. */
+  private ended = new Map<LeaseId, LeaseState>();
+  /** No lease expires before this time. */
+  private nextDueMs: ClusterMs = 0;
+
+  get size(): number {
+    return this.leases.size;
+  }
+
+  override get dirtySize(): number {
+    let size = this.dirty.size;
+    for (const { keys } of this.ended.values()) size += keys.size;
+    return size;
+  }
+
+  mayGrant(quotaOwner: QuotaOwner): boolean {
+    return isWithinSharedLimit(quotaOwner, this.leasesOf.of(quotaOwner.owner), this.leases.size, LEASES_MAX);
+  }
+
+  /** Returns the number of leases that the owner holds. */
+  countOf(owner: string): number {
+    return this.leasesOf.of(owner);
+  }
+
+  get(id: LeaseId): LeaseState | undefined {
+    return this.leases.get(id);
+  }
+
+  /** Returns the first unused lease id at or above `id`. */
+  freeFrom(id: LeaseId): LeaseId {
+    let free = id;
+    while (this.leases.has(free)) free += 1;
+    return free;
+  }
+
+  /** The caller must ensure that the id is unused. */
+  grant(name: LeaseName, terms: Pick<LeaseState, 'ttlMs' | 'expiresMs' | 'owner'>): void {
+    this.queueEndedKeyDeletions(name.id);
+    this.leasesOf.add(terms.owner, 1);
+    this.isInOrder &&= name.id > this.highest;
+    this.highest = Math.max(this.highest, name.id);
+    this.put({ ...name, ...terms, ...noKeys() });
+  }
+
+  /**
+   * Queues the deletion of a removed lease's key attachment records immediately. The next lease with the same id may
+   * have the same keys, and its records must not be deleted afterward.
+   */
+  private queueEndedKeyDeletions(id: LeaseId): void {
+    const ended = this.ended.get(id);
+    if (ended === undefined) return;
+    this.ended.delete(id);
+    for (const key of ended.keys) this.dirty.set(keyText(leasedKey(ended, key)), null);
+  }
+
+  keepAlive(lease: LeaseState, now: ClusterMs): void {
+    this.forget(lease);
+    this.put({ ...lease, expiresMs: now + lease.ttlMs });
+  }
+
+  /** Removes the lease and its key attachment records. */
+  remove(lease: LeaseState): void {
+    this.forget(lease);
+    this.leases.delete(lease.id);
+    this.leasesOf.add(lease.owner, -1);
+    if (lease.keys.size === 0) return;
+    this.hash.subtract(lease.keysHash);
+    this.ended.set(lease.id, lease);
+  }
+
+  attach(id: LeaseId, key: string): void {
+    const lease = this.leases.get(id);
+    if (lease !== undefined && !lease.keys.has(key)) this.dirty.set(keyText(this.addKey(lease, key)), EMPTY);
+  }
+
+  /** Returns the logical key of the record. */
+  private addKey(lease: LeaseState, key: string): Buffer {
+    lease.keys.add(key);
+    const logical = leasedKey(lease, key);
+    const hash = recordHash(logical, EMPTY);
+    this.hash.add(hash);
+    lease.keysHash.add(hash);
+    return logical;
+  }
+
+  detach(id: LeaseId, key: string): void {
+    const lease = this.leases.get(id);
+    if (!lease?.keys.delete(key)) return;
+    const logical = leasedKey(lease, key);
+    this.dirty.set(keyText(logical), null);
+    const hash = recordHash(logical, EMPTY);
+    this.hash.subtract(hash);
+    lease.keysHash.subtract(hash);
+  }
+
+  /**
+   * Returns the leases that are due to expire. Owners are served round-robin, so that one owner's lock does not wait
+   * behind thousands of another's leases; each owner's leases are ordered by expiry time. Returns at most `max` leases,
+   * with at most DUE_KEYS_MAX keys in total, because they all expire in one step.
+   */
+  due(now: ClusterMs, max: number): LeaseId[] {
+    if (now < this.nextDueMs) return [];
+    const due: LeaseState[] = [];
+    this.nextDueMs = Number.POSITIVE_INFINITY;
+    for (const lease of this.leases.values()) {
+      if (lease.expiresMs <= now) due.push(lease);
+      this.nextDueMs = Math.min(this.nextDueMs, lease.expiresMs);
+    }
+    due.sort((a, b) => a.expiresMs - b.expiresMs || a.id - b.id);
+    const rounds: LeaseState[][] = [];
+    const taken = new UsageByOwner();
+    for (const lease of due) {
+      const round = taken.of(lease.owner);
+      if (round === max) continue;
+      (rounds[round] ??= []).push(lease);
+      taken.add(lease.owner, 1);
+    }
+    const next = rounds.flat().slice(0, max);
+    let keys = 0;
+    const last = next.findIndex((lease) => (keys += lease.keys.size) > DUE_KEYS_MAX);
+    return next.slice(0, last < 0 ? max : Math.max(1, last)).map(({ id }) => id);
+  }
+
+  page(lease: LeaseId, after: LeaseId, now: ClusterMs, revision: Revision): LeasesPage {
+    const found: LeaseState[] = [];
+    let more = false;
+    if (lease === 0) {
+      if (!this.isInOrder) this.sort();
+      for (const each of this.leases.values()) {
+        if (each.id <= after) continue;
+        more = found.length === LEASE_PAGE_MAX;
+        if (more) break;
+        found.push(each);
+      }
+    } else {
+      const one = this.leases.get(lease);
+      if (one !== undefined) found.push(one);
+    }
+    const keys: Uint8Array[] = [];
+    if (lease !== 0) {
+      let bytes = 0;
+      for (const key of [...(found[0]?.keys ?? [])].sort()) {
+        bytes += key.length;
+        more = bytes > PAGE_BYTES_MAX;
+        if (more) break;
+        keys.push(keyBytes(key));
+      }
+    }
+    const leases = found.map(({ id, leaseId, ttlMs, expiresMs }) => ({
+      lease: id,
+      ttlMs,
+      remainingMs: Math.max(0, expiresMs - now),
+      keys,
+      ...(leaseId !== undefined && { leaseId }),
+    }));
+    return { type: 'leases', leases, more, revision };
+  }
+
+  override takeChanges(flush: number): Iterable<StoreOp> {
+    const { ended } = this;
+    this.ended = new Map();
+    return withDeletions(super.takeChanges(flush), ended.values());
+  }
+
+  /**
+   * Loads a lease. Its keys may already have been loaded.
+   * @throws StoreError damaged
+   */
+  loadLease(logical: Buffer, sealed: Buffer): void {
+    const { body } = unseal(logical, sealed);
+    const { ttlMs, expiresMs, owner } = decodeRecord(logical, body, LEASE);
+    const name = nameIn(logical);
+    const { id } = name;
+    const before = this.leases.get(id);
+    if (before !== undefined && before.ttlMs !== 0) throw damaged(`lease ${id} exists twice`);
+    const { keys, keysHash } = before ?? noKeys();
+    const lease = { ...name, ttlMs, expiresMs, owner, keys, keysHash };
+    this.leases.set(id, lease);
+    this.leasesOf.add(owner, 1);
+    this.hash.add(recordHash(logical, encodeAs(LEASE, lease)));
+  }
+
+  /** Loads a key of a lease. @throws StoreError damaged */
+  loadKey(logical: Buffer, sealed: Buffer): void {
+    unseal(logical, sealed);
+    const name = nameIn(logical);
+    const lease = this.leases.get(name.id) ?? { ...name, ttlMs: 0, expiresMs: 0, owner: '', ...noKeys() };
+    this.leases.set(name.id, lease);
+    this.addKey(lease, keyText(logical.subarray(1 + U53_BYTES)));
+  }
+
+  /**
+   * Must be called after the last record has been loaded.
+   * @throws StoreError damaged
+   */
+  loaded(): void {
+    this.sort();
+    for (const { id, ttlMs } of this.leases.values())
+      if (ttlMs === 0) throw damaged(`there are keys of lease ${id}, but no such lease`);
+  }
+
+  private sort(): void {
+    sortMap(this.leases, ([a], [b]) => a - b);
+    this.highest = [...this.leases.keys()].at(-1) ?? 0;
+    this.isInOrder = true;
+  }
+
+  private put(lease: LeaseState): void {
+    this.leases.set(lease.id, lease);
+    this.rewrite(leaseKey(lease), null, encodeAs(LEASE, lease));
+    this.nextDueMs = Math.min(this.nextDueMs, lease.expiresMs);
+  }
+
+  private forget(lease: LeaseState): void {
+    this.rewrite(leaseKey(lease), encodeAs(LEASE, lease), null);
+  }
+}
+
+const noKeys = (): Pick<LeaseState, 'keys' | 'keysHash'> => ({ keys: new Set(), keysHash: new Hash64() });
+
+/** Appends the deletions of these leases' key attachment records. */
+function* withDeletions(ops: Iterable<StoreOp>, ended: Iterable<LeaseState>): Generator<StoreOp> {
+  yield* ops;
+  for (const lease of ended) for (const key of lease.keys) yield { key: leasedKey(lease, key), value: null };
+}
+
+const leaseKey = (lease: LeaseName): Buffer => nameKey(LEASE_PREFIX, lease);
+
+function leasedKey(lease: LeaseName, key: string): Buffer {
+  return Buffer.concat([nameKey(LEASED_PREFIX, lease), keyBytes(key)]);
+}
+
+function nameKey(prefix: string, lease: LeaseName): Buffer {
+  const key = numberKey(prefix, 0);
+  writeLease(key, lease, prefix.length);
+  return key;
+}
+
+/** Decodes the lease that a record's key refers to. */
+function nameIn(logical: Buffer): LeaseName {
+  const leaseId = longLeaseId(logical, 1);
+  return { id: readLease(logical, 1), ...(leaseId !== undefined && { leaseId }) };
+}

@@ -1,0 +1,119 @@
+/**
+ * Out-of-line values, which are stored separately from their records (kv-record.ts): how they are written, read and
+ * verified.
+ *
+ * The flush that first writes a record, whether as the current one or as an earlier version, also writes its value.
+ * Compaction removes both. On disk, stubs and values therefore correspond one to one. All values up to the revision of
+ * the last flush are on disk.
+ */
+import { crc32 } from 'node:zlib';
+import type { Revision } from '@kvd/protocol';
+import {
+  damaged,
+  getMany,
+  Hash64,
+  keyBytes,
+  mixA,
+  mixB,
+  nameOf,
+  RANGE_PAGE_BYTES,
+  type RangeReader,
+  type Steps,
+  type StoreOp,
+} from '@kvd/storage';
+import {
+  checkOfStub,
+  checkOfValueRecord,
+  checkValueRecord,
+  isOutOfLine,
+  isStub,
+  joinRecord,
+  type KvRecord,
+  modRevisionOf,
+  sizeOf,
+  valueRecordOf,
+} from '../kv/kv-record.js';
+import { stateKey, valueKey } from './state-records.js';
+
+/**
+ * True if the record's value is stored separately and no flush has written it yet. `flushed` is the latest revision on
+ * disk. A stub's value is always on disk.
+ */
+export const hasNewValue = (record: KvRecord, flushed: Revision): boolean =>
+  isOutOfLine(record) && modRevisionOf(record) > flushed;
+
+/** The operation that writes a record's value under its logical key. `key` is a key string. */
+export function valueOp(key: string, record: KvRecord): StoreOp {
+  return { key: valueKey(keyBytes(key), modRevisionOf(record)), value: valueRecordOf(record) };
+}
+
+/**
+ * Returns the record with its value. `read` takes a logical key.
+ * @throws StoreError damaged: the value does not exist
+ */
+export function completed(
+  key: Uint8Array,
+  record: KvRecord,
+  read: (logical: Buffer) => Buffer | undefined,
+): KvRecord {
+  if (!isStub(record)) return record;
+  const valueRecord = read(valueKey(key, modRevisionOf(record)));
+  if (valueRecord === undefined) throw damaged(`the value of ${nameOf(key)} is missing`);
+  return joinRecord(key, record, valueRecord);
+}
+
+/**
+ * Returns the records with their values, read in pages of bounded size, each in a separate event loop turn. Does not
+ * wait if all values are already present.
+ * @throws StoreError damaged, or a disk error
+ */
+export function* loadValues(
+  reader: RangeReader,
+  generation: number,
+  records: readonly (readonly [key: Uint8Array, record: KvRecord])[],
+): Steps<readonly KvRecord[]> {
+  const whole = records.map(([, record]) => record);
+  const stubs = records.flatMap(([key, stub], at) => (isStub(stub) ? [{ key, stub, at }] : []));
+  while (stubs.length > 0) {
+    let bytes = 0;
+    const last = stubs.findIndex(({ stub }) => (bytes += sizeOf(stub)) >= RANGE_PAGE_BYTES);
+    const page = stubs.splice(0, last < 0 ? stubs.length : last + 1);
+    const keys = page.map(({ key, stub }) => stateKey(generation, valueKey(key, modRevisionOf(stub))));
+    const found = yield* getMany(reader, keys);
+    for (const [i, { key, stub, at }] of page.entries()) whole[at] = completed(key, stub, () => found[i]);
+  }
+  return whole;
+}
+
+/** Checks that each stub has its value. A stub adds to the sum what its value subtracts, in any order. */
+export class ValueBalance {
+  private readonly sum = new Hash64();
+  private stubs = 0;
+  private values = 0;
+
+  addRecord(key: Uint8Array, record: KvRecord): void {
+    if (!isStub(record)) return;
+    this.stubs += 1;
+    this.sum.add(hashOfValue(valueKey(key, modRevisionOf(record)), checkOfStub(record)));
+  }
+
+  /** @throws StoreError damaged */
+  addValue(logical: Buffer, record: Buffer): void {
+    checkValueRecord(logical, record);
+    this.values += 1;
+    this.sum.subtract(hashOfValue(logical, checkOfValueRecord(record)));
+  }
+
+  /** @throws StoreError damaged: stubs and values do not match */
+  check(): void {
+    if (this.stubs !== this.values || !this.sum.equals(new Hash64()))
+      throw damaged(
+        `${this.stubs} records have values stored apart, but there are ${this.values} such values`,
+      );
+  }
+}
+
+function hashOfValue(logical: Buffer, crc: number): Hash64 {
+  const name = crc32(logical);
+  return new Hash64(mixA(name, crc) >>> 0, mixB(crc, name) >>> 0);
+}

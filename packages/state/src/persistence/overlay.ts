@@ -1,0 +1,87 @@
+/** Computes the overlay of a key range: the changes in the in-memory layers that override what is on disk. */
+import { isDeletedIn, type DeleteSet } from '../kv/delete-set.js';
+import type { KeyStringRange } from '../kv/key-range.js';
+import type { KvRecord } from '../kv/kv-record.js';
+import type { Layer } from './write-back.js';
+
+/** The in-memory changes to the keys in a range. */
+interface Overlay {
+  /** Keys that were set or deleted individually. Null means deleted. */
+  readonly changed: ReadonlyMap<string, KvRecord | null>;
+  /** Keys that were deleted in bulk. An entry in `changed` takes precedence. */
+  readonly deleted: readonly DeleteSet[];
+}
+
+/** `layers` is ordered newest first. */
+export function overlayIn(range: KeyStringRange, layers: readonly Layer[]): Overlay {
+  const changed = new Map<string, KvRecord | null>();
+  const deleted: DeleteSet[] = [];
+  for (const layer of layers) {
+    for (const [key, record] of layer.changedIn(range))
+      if (!changed.has(key) && !isDeletedIn(deleted, key)) changed.set(key, record);
+    for (const deleteSet of layer.deleted) if (mayOverlapRange(deleteSet, range)) deleted.push(deleteSet);
+  }
+  return { changed, deleted };
+}
+
+/** False if none of the keys can be in the range. */
+export function mayOverlapRange({ keys }: DeleteSet, { from, to }: KeyStringRange): boolean {
+  return keys.length > 0 && (keys.at(-1) as string) >= from && (to === '' || (keys[0] as string) < to);
+}
+
+export interface OverlayPage {
+  /** In scan order. A null record means that the key is deleted or filtered out. */
+  readonly changed: readonly (readonly [key: string, record: KvRecord | null])[];
+  readonly deleted: readonly DeleteSet[];
+  /** The first key that was omitted, or null if none was. */
+  readonly end: string | null;
+}
+
+/** The maximum number of keys examined for a page. */
+const OVERLAY_MAX = 8192;
+
+/**
+ * Returns the first part of an overlay, with up to `max` wanted keys. After a large load, the whole overlay can have a
+ * million. `layers` is ordered newest first.
+ */
+export function overlayPage(
+  range: KeyStringRange,
+  layers: readonly Layer[],
+  reverse: boolean,
+  max: number,
+  wanted: (key: string, record: KvRecord) => boolean,
+): OverlayPage {
+  const changed: [string, KvRecord | null][] = [];
+  const deleted = layers.flatMap((layer) => layer.deleted);
+  const cursors = layers.map((layer) => {
+    const keys = layer.keysIn(range, reverse);
+    return { keys, key: nextOf(keys) };
+  });
+  let found = 0;
+  for (;;) {
+    let next: string | null = null;
+    for (const { key } of cursors)
+      if (key !== null && (next === null || (reverse ? key > next : key < next))) next = key;
+    if (next === null || found >= max || changed.length >= OVERLAY_MAX)
+      return { changed, deleted, end: next };
+    for (const cursor of cursors) if (cursor.key === next) cursor.key = nextOf(cursor.keys);
+    let record: KvRecord | null | undefined;
+    for (const layer of layers) if (record === undefined) record = layer.get(next);
+    const kept = record && wanted(next, record) ? record : null;
+    changed.push([next, kept]);
+    if (kept !== null) found += 1;
+  }
+}
+
+function nextOf(keys: Generator<string>): string | null {
+  const { value, done } = keys.next();
+  return done === true ? null : value;
+}
+
+/** Returns an upper bound on the number of on-disk keys in the range that the overlay hides. */
+export function sizeOfOverlay({ changed, deleted }: Overlay, { from, to }: KeyStringRange): number {
+  let size = changed.size;
+  for (const deleteSet of deleted)
+    size += Math.max(0, (to === '' ? deleteSet.length : deleteSet.placeOf(to)) - deleteSet.placeOf(from));
+  return size;
+}

@@ -1,0 +1,300 @@
+/**
+ * Reads a state from disk: at startup, on a reload, for scrubbing and for verification. Sessions, leases and
+ * idempotency records are loaded into memory; the records of keys stay on disk.
+ */
+import type { Done } from '@kvd/replica';
+import {
+  addSealed,
+  damaged,
+  eachPair,
+  firstPairs,
+  forEachPair,
+  Hash64,
+  keyBytes,
+  type KeyRange,
+  type OrderedStore,
+  type Pair,
+  type RangeReader,
+  run,
+  type Steps,
+  type StoreOp,
+  unseal,
+  wait,
+} from '@kvd/storage';
+import { IdempotencyTable } from '../session/idempotency-table.js';
+import { JournalTable } from '../journal/journal-table.js';
+import { LeaseTable } from '../lease/lease-table.js';
+import { RightsTable } from '../auth/auth-table.js';
+import { SessionTable } from '../session/session-table.js';
+import { decodeRevisions, decodeVersion, keyOfVersion } from '../history/history-records.js';
+import { loadQueues } from '../queue/load-queues.js';
+import { QueueTable } from '../queue/queue-table.js';
+import { checkRecord, hashA, hashB } from '../kv/kv-record.js';
+import {
+  emptyHead,
+  FLUSHES_END,
+  flushKey,
+  GENERATION_MAX,
+  generationOf,
+  generationRanges,
+  KIND_IDEMPOTENCY,
+  KIND_JOURNAL,
+  KIND_KEY,
+  KIND_LEASE,
+  KIND_LEASED,
+  KIND_OLD_VERSION,
+  KIND_RESULT,
+  KIND_RESULTS,
+  KIND_REVISION,
+  KIND_RIGHTS,
+  KIND_SESSION,
+  KIND_VALUE,
+  KIND_VERSION,
+  kindRange,
+  MARKERS_KEPT,
+  PREFIX_BYTES,
+  rangesOf,
+  sealFlush,
+  sealStateHead,
+  STATE_HEAD_KEY,
+  type StateHead,
+  unsealStateHead,
+  userKey,
+} from './state-records.js';
+import { ValueBalance } from './out-of-line-values.js';
+
+export interface LoadedState {
+  readonly head: StateHead;
+  /** Number of the last flush. */
+  readonly flush: number;
+  readonly tables: Tables;
+  readonly queues: QueueTable;
+  /** The highest generation that has records on disk, or had some. */
+  readonly lastGeneration: number;
+}
+
+const FIRST_FLUSH = 1;
+const FIRST_GENERATION = 1;
+
+/** The first batch of a new state. */
+export function formatStateOps(): StoreOp[] {
+  return [
+    { key: STATE_HEAD_KEY, value: sealStateHead(FIRST_FLUSH, emptyHead(FIRST_GENERATION)) },
+    { key: flushKey(FIRST_FLUSH), value: sealFlush(FIRST_FLUSH, 0, 0) },
+  ];
+}
+
+/** What loadState returns after formatStateOps were written. */
+export function freshState(): LoadedState {
+  return {
+    head: emptyHead(FIRST_GENERATION),
+    flush: FIRST_FLUSH,
+    tables: new Tables(),
+    queues: new QueueTable(),
+    lastGeneration: FIRST_GENERATION,
+  };
+}
+
+/** Everything in the state except the keys. */
+export class Tables {
+  readonly idempotency = new IdempotencyTable();
+  readonly sessions = new SessionTable();
+  readonly leases = new LeaseTable();
+  readonly rights = new RightsTable();
+  readonly journals = new JournalTable();
+  readonly all = [this.idempotency, this.sessions, this.leases, this.rights, this.journals];
+
+  /** Returns the content hash, given the hash of the keys. */
+  hashWith(keysHash: Hash64): Hash64 {
+    const sum = keysHash.clone();
+    for (const { hash } of this.all) sum.add(hash);
+    return sum;
+  }
+}
+
+/** Loads the tables of a generation, and hashes all its records. */
+export class StateRecords extends Tables {
+  keys = 0;
+  private readonly kvHash = new Hash64();
+  private historyRecords = 0;
+  private readonly historyHash = new Hash64();
+  private readonly values = new ValueBalance();
+
+  /** Adds a record by its logical key. @throws StoreError damaged */
+  add(logical: Buffer, record: Buffer): void {
+    if (logical.length === 0) throw damaged('a record has no key');
+    switch (logical.readUInt8(0)) {
+      case KIND_KEY:
+        this.values.addRecord(logical.subarray(1), checkRecord(logical.subarray(1), record));
+        this.kvHash.addHalves(hashA(record), hashB(record));
+        this.keys += 1;
+        return;
+      case KIND_SESSION:
+        return this.sessions.loadSession(logical, record);
+      case KIND_RESULTS:
+        return this.sessions.loadResults(logical, record);
+      case KIND_RESULT:
+        return this.sessions.loadResult(logical, record);
+      case KIND_IDEMPOTENCY:
+        return this.idempotency.load(logical, record);
+      case KIND_LEASED:
+        return this.leases.loadKey(logical, record);
+      case KIND_LEASE:
+        return this.leases.loadLease(logical, record);
+      case KIND_RIGHTS:
+        return this.rights.load(logical, record);
+      case KIND_JOURNAL:
+        return this.journals.load(logical, record);
+      case KIND_VALUE:
+        return this.values.addValue(logical, record);
+      case KIND_VERSION:
+      case KIND_OLD_VERSION:
+      case KIND_REVISION:
+        return this.addHistory(logical, record);
+      default:
+        throw damaged('a record has an unknown kind');
+    }
+  }
+
+  /** Adds a record as it is on disk. */
+  readonly addPair = ([key, record]: Pair): void => this.add(key.subarray(PREFIX_BYTES), record);
+
+  /** The content hash of all records that were added. */
+  contentHash(): Hash64 {
+    return this.hashWith(this.kvHash);
+  }
+
+  /**
+   * Must be called after the last record.
+   * @throws StoreError damaged
+   */
+  finish(): void {
+    this.sessions.loaded();
+    this.idempotency.loaded();
+    this.leases.loaded();
+    this.rights.loaded();
+  }
+
+  /** @throws StoreError damaged: the records are not those that `head` describes */
+  check(head: Pick<StateHead, 'contentHash' | 'keys' | 'kept'>): void {
+    this.values.check();
+    const { kept } = head;
+    if (this.historyRecords !== kept.records || !this.historyHash.equals(kept.hash)) {
+      throw damaged(`the history has ${this.historyRecords} records, ${kept.records} were written`);
+    }
+    this.checkPresent(head);
+  }
+
+  /**
+   * Like `check()`, but ignores the history and the separately stored values.
+   * @throws StoreError damaged
+   */
+  checkPresent(head: Pick<StateHead, 'contentHash' | 'keys'>): void {
+    const found = this.contentHash();
+    if (this.keys === head.keys && found.equals(head.contentHash)) return;
+    const expected = `${head.keys} keys with hash ${head.contentHash.toString()}`;
+    throw damaged(`the state has ${this.keys} keys with hash ${found.toString()}, ${expected} were written`);
+  }
+
+  private addHistory(logical: Buffer, record: Buffer): void {
+    const { body } = unseal(logical, record);
+    if (logical.readUInt8(0) === KIND_REVISION) decodeRevisions(logical, body);
+    else this.values.addRecord(keyBytes(keyOfVersion(logical)), decodeVersion(logical, body).record);
+    addSealed(this.historyHash, record);
+    this.historyRecords += 1;
+  }
+}
+
+/** Returns the head, and a reader of its generation that reflects the same write. */
+export function consistentRange(
+  store: OrderedStore,
+  wanted: (head: StateHead) => readonly KeyRange[] = rangesOf,
+): {
+  readonly head: StateHead;
+  readonly reader: RangeReader;
+} {
+  for (;;) {
+    const { flush, head } = readStateHead(store);
+    const reader = store.range(...wanted(head));
+    // A write may have completed in another thread between the two reads. If so, retry.
+    if (readStateHead(store).flush === flush) return { head, reader };
+    reader.close();
+  }
+}
+
+/** Loads the state. Reports StoreError damaged, or a disk error, to `done`. */
+export function loadState(store: OrderedStore, done: Done<LoadedState>): void {
+  run(store, loadStateSteps(store), done);
+}
+
+export function* loadStateSteps(store: OrderedStore): Steps<LoadedState> {
+  const { flush, head } = readStateHead(store);
+  const { generation } = head;
+  yield* checkFlushes(store, flush);
+  const tables = new StateRecords();
+  const ranges = [
+    kindRange(generation, KIND_IDEMPOTENCY, KIND_LEASED),
+    kindRange(generation, KIND_LEASE, KIND_RESULT),
+  ];
+  for (const range of ranges) yield* eachPair(store.range(range), tables.addPair);
+  tables.finish();
+  const lastGeneration = yield* lastGenerationFrom(store, generation);
+  const queues = yield* wait<QueueTable>((done) => loadQueues(store, generation, done));
+  return { head, flush, tables, queues, lastGeneration };
+}
+
+/** Checks that the markers of the last flushes are contiguous and end at the head's flush. */
+function* checkFlushes(store: OrderedStore, last: number): Steps {
+  let expected = Math.max(FIRST_FLUSH, last - MARKERS_KEPT + 1);
+  yield* eachPair(store.range({ gte: flushKey(0), lt: FLUSHES_END }), ([key, record]) => {
+    if (!key.equals(flushKey(expected))) throw damaged(`the marker of flush ${expected} is missing`);
+    unseal(key, record);
+    expected += 1;
+  });
+  if (expected !== last + 1) throw damaged(`the state's head is of flush ${last}, not ${expected - 1}`);
+}
+
+/** Returns the highest generation that has records or values on disk, or `first` if no higher one does. */
+function* lastGenerationFrom(store: OrderedStore, first: number): Steps<number> {
+  let last = first;
+  // The reader returns records before values, so a higher generation may still follow.
+  for (let from = first; from <= GENERATION_MAX; from = last + 1) {
+    const [pair] = yield* firstPairs(store, 1, ...generationRanges(from, GENERATION_MAX));
+    if (pair === undefined) break;
+    last = generationOf(pair[0]);
+  }
+  return last;
+}
+
+function readStateHead(store: OrderedStore): { readonly flush: number; readonly head: StateHead } {
+  const record = store.get(STATE_HEAD_KEY);
+  if (record === undefined) throw damaged("the state's head is missing");
+  return unsealStateHead(record);
+}
+
+/**
+ * Returns the user key and the record, which may be a stub, of a pair of kind k.
+ * @throws StoreError damaged
+ */
+export function checkedPair([key, record]: Pair): { readonly key: Buffer; readonly record: Buffer } {
+  const bytes = userKey(key);
+  return { key: bytes, record: checkRecord(bytes, record) };
+}
+
+/**
+ * Scrubs the state: reads all of it from disk, page by page, and compares it with its content hash. Reports StoreError
+ * damaged, or a disk error, to `done`. `pause` is called between pages and decides when to resume.
+ */
+export function scrubState(
+  store: OrderedStore,
+  done: Done<void>,
+  pause?: (resume: () => void) => void,
+): void {
+  function* scrub(): Steps {
+    const { head, reader } = consistentRange(store);
+    const records = new StateRecords();
+    yield* wait<void>((read) => forEachPair(reader, records.addPair, read, pause));
+    records.check(head);
+  }
+  run(store, scrub(), done);
+}

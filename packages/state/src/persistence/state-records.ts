@@ -1,0 +1,421 @@
+/**
+ * The on-disk key layout and records of the state's databases. Everything that a snapshot replaces has a generation in
+ * its key, so that an install can be written alongside the current state (S10):
+ *
+ *     G + generation (4) + g + span + key' + revision
+ *                                                 an earlier version of a key (history-records.ts)
+ *     G + generation (4) + h + key' + revision    the same, in older directories (identity-file.ts)
+ *     G + generation (4) + i + idempotency key    the result stored under an idempotency key
+ *     G + generation (4) + j + lease + key        a key's attachment to a lease
+ *     G + generation (4) + k + key                a key's record (kv-record.ts)
+ *     G + generation (4) + l + lease              a lease
+ *     G + generation (4) + n + prefix             the last sequence number allocated under the prefix (journals.ts)
+ *     G + generation (4) + r + name               a token; empty name: whether authentication is enabled (rights.ts)
+ *     G + generation (4) + s + session            a session
+ *     G + generation (4) + t + session + block    a session's stored results for RESULTS_PER_BLOCK sequence numbers
+ *     G + generation (4) + u + session + number   a stored result too large for a block
+ *     G + generation (4) + w + revision + part    the events of a revision (history-records.ts)
+ *     H                                           the head: generation, last slot applied, hashes
+ *     L                                           key of the last value written (state-store.ts); empty if removed
+ *     M + number                                  marker of the flush with this number, for the last MARKERS_KEPT
+ *     O + a value's key                           marks the value as outdated (unreferenced); holds its size
+ *     R                                           space still used by values deleted from their database
+ *
+ * In a separate database (in older directories, among the records):
+ *
+ *     V + generation (4) + v + revision + key     out-of-line value (kv-record.ts) of the record with this modRevision
+ *
+ * The part after the generation is the logical key. Values sort in the order in which they are written, so LevelDB
+ * moves their tables down its levels without rewriting them. Nothing here does I/O.
+ */
+import type { ConfigurationAt, MarkerNumber, Slot } from '@kvd/paxos';
+import {
+  type ClusterMs,
+  type Codec,
+  codec,
+  DEFAULT_KEEP_MS,
+  DEFAULT_KEEP_REVISIONS,
+  encodeAs,
+  fields,
+  type HistoryPosition,
+  list,
+  positionCodec,
+  record,
+  type Revision,
+  uint,
+} from '@kvd/protocol';
+import {
+  configurationsCodec,
+  type HistoryMark,
+  type HistoryMarks,
+  type LeaderBallot,
+  NO_LEADER,
+} from '@kvd/replica';
+import {
+  decodeRecord,
+  extendedRecord,
+  Hash64,
+  type KeyRange,
+  numberKey,
+  readU53,
+  seal,
+  U53_BYTES,
+  unseal,
+  writeU53,
+} from '@kvd/storage';
+import { MARKS_MAX } from '../history/history-meter.js';
+
+export const STATE_HEAD_KEY = Buffer.from('H');
+export const LAST_VALUE_KEY = Buffer.from('L');
+export const DEAD_BYTES_KEY = Buffer.from('R');
+const RECORDS = 'G';
+const RECORDS_BYTE = 0x47;
+const VALUES = 'V';
+const VALUES_BYTE = 0x56;
+const OUTDATED = Buffer.from('O');
+const OUTDATED_BYTE = 0x4f;
+/** The values of all generations. */
+export const ALL_VALUES: KeyRange = { gte: Buffer.of(VALUES_BYTE), lt: Buffer.of(VALUES_BYTE + 1) };
+export const OUTDATED_VALUES: KeyRange = { gte: OUTDATED, lt: Buffer.of(OUTDATED_BYTE + 1) };
+export const FLUSHES_END = Buffer.from('N');
+/** The number of flushes whose markers are retained. A LevelDB WAL file rarely holds more. */
+export const MARKERS_KEPT = 1024;
+
+export const KIND_VERSION = 0x67;
+export const KIND_OLD_VERSION = 0x68;
+export const KIND_IDEMPOTENCY = 0x69;
+export const KIND_LEASED = 0x6a;
+export const KIND_KEY = 0x6b;
+export const KIND_LEASE = 0x6c;
+export const KIND_JOURNAL = 0x6e;
+export const KIND_RIGHTS = 0x72;
+export const KIND_SESSION = 0x73;
+export const KIND_RESULTS = 0x74;
+export const KIND_RESULT = 0x75;
+export const KIND_VALUE = 0x76;
+export const KIND_REVISION = 0x77;
+
+const GENERATION_BYTES = 4;
+/** Length of the part before the logical key. */
+export const PREFIX_BYTES = 1 + GENERATION_BYTES;
+/** The offset of the user key within the disk key of its record. */
+export const USER_KEY_OFFSET = PREFIX_BYTES + 1;
+export const GENERATION_MAX = 2 ** 32 - 1;
+const LANE_MAX = 2 ** 32 - 1;
+
+/** The head of the state: all of its singleton fields. */
+export interface StateHead {
+  readonly generation: number;
+  readonly appliedThrough: Slot;
+  readonly revision: Revision;
+  readonly clusterMs: ClusterMs;
+  readonly runningHash: Hash64;
+  readonly contentHash: Hash64;
+  /** Number of keys in the state. */
+  readonly keys: number;
+  readonly configurations: readonly ConfigurationAt[];
+  /** Reads below this revision are refused. */
+  readonly compactRevision: Revision;
+  readonly retention: Retention;
+  readonly kept: RetainedHistory;
+  /** The highest ballot of any applied batch. */
+  readonly leader: LeaderBallot;
+  /** Reads of system keys below this revision are also rejected. 0 if it was never set. */
+  readonly programsCompactRevision: Revision;
+  /** The position from which the disk still has the events of system keys. Like `kept`, it differs between replicas. */
+  readonly programsFrom: HistoryPosition;
+  readonly marks: HistoryMarks;
+}
+
+/** The history retention policy. 0 disables the respective limit. */
+export interface Retention {
+  readonly keepRevisions: number;
+  readonly keepMs: ClusterMs;
+}
+
+/**
+ * The history on this disk. Compaction removes it in the background, so it differs between replicas at the same slot.
+ * It has its own hash and is not part of the content hash.
+ */
+interface RetainedHistory {
+  /** Versions superseded at or below this revision were removed. */
+  readonly compactedThrough: Revision;
+  readonly records: number;
+  readonly hash: Hash64;
+}
+
+/** The head of a state whose history was never measured. */
+export const NOT_MEASURED: Pick<StateHead, 'programsCompactRevision' | 'programsFrom' | 'marks'> = {
+  programsCompactRevision: 0,
+  programsFrom: { revision: 0, index: 0 },
+  marks: { others: [], programs: [] },
+};
+
+export function emptyHead(generation: number): StateHead {
+  return {
+    generation,
+    appliedThrough: 0,
+    revision: 0,
+    clusterMs: 0,
+    runningHash: new Hash64(),
+    contentHash: new Hash64(),
+    keys: 0,
+    configurations: [],
+    compactRevision: 0,
+    retention: { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAULT_KEEP_MS },
+    kept: { compactedThrough: 0, records: 0, hash: new Hash64() },
+    leader: NO_LEADER,
+    ...NOT_MEASURED,
+  };
+}
+
+/** The prefix of a generation's records. Separately stored values have a different one. */
+export function generationPrefix(generation: number): Buffer {
+  return prefixOf(RECORDS, generation);
+}
+
+function prefixOf(letter: string, generation: number): Buffer {
+  const prefix = Buffer.alloc(PREFIX_BYTES);
+  prefix.write(letter, 0, 'latin1');
+  prefix.writeUInt32BE(generation, 1);
+  return prefix;
+}
+
+/** All records and values of the generations from `from` to `through`. */
+export function generationRanges(from: number, through: number): KeyRange[] {
+  return [RECORDS, VALUES].map((letter) => ({
+    gte: prefixOf(letter, from),
+    lt:
+      through >= GENERATION_MAX
+        ? Buffer.of(letter.charCodeAt(0) + 1)
+        : prefixOf(letter, Math.max(from, through + 1)),
+  }));
+}
+
+/**
+ * The records and values of the state that `head` describes. Values with higher revisions are excluded, because an
+ * interrupted flush wrote them.
+ */
+export function rangesOf({ generation, revision }: StateHead): KeyRange[] {
+  const [records, values] = generationRanges(generation, generation) as [KeyRange, KeyRange];
+  return [records, { ...values, lt: firstValueOf(generation, revision + 1) }];
+}
+
+/** The values of the head's generation with a higher revision than the head's. */
+export function valuesBeyond({ generation, revision }: StateHead): KeyRange {
+  const [, values] = generationRanges(generation, generation) as [KeyRange, KeyRange];
+  return { ...values, gte: firstValueOf(generation, revision + 1) };
+}
+
+function firstValueOf(generation: number, revision: Revision): Buffer {
+  return stateKey(generation, valueKey(Buffer.alloc(0), revision));
+}
+
+/** True for the disk key of a record with a generation. */
+export function isRecordKey(key: Buffer): boolean {
+  return key[0] === RECORDS_BYTE;
+}
+
+/** True for the disk key of a separately stored value. */
+export function isValueKey(key: Buffer): boolean {
+  return key[0] === VALUES_BYTE;
+}
+
+/** True for the disk key of a user's key, and for a bound of such keys. */
+export function isKeyRecord(key: Buffer): boolean {
+  return !isValueKey(key) && key[PREFIX_BYTES] === KIND_KEY;
+}
+
+/** The key of the record that marks a value, given by its disk key, as outdated. */
+export function outdatedKey(key: Buffer): Buffer {
+  return Buffer.concat([OUTDATED, key]);
+}
+
+export function isOutdatedKey(key: Buffer): boolean {
+  return key[0] === OUTDATED_BYTE;
+}
+
+/** The disk key of the value that such a record marks. @throws StoreError damaged */
+export function valueOfOutdated(key: Buffer, record: Buffer): Buffer {
+  unseal(key, record);
+  return key.subarray(OUTDATED.length);
+}
+
+/**
+ * Returns the size of the value, or 0 if it is unknown.
+ * @throws StoreError damaged
+ */
+export function bytesOfOutdated(key: Buffer, record: Buffer): number {
+  return readU53(unseal(key, record).body, 0);
+}
+
+export function generationOf(key: Buffer): number {
+  return key.readUInt32BE(1);
+}
+
+/** The disk key of a logical key. */
+export function stateKey(generation: number, logical: Buffer): Buffer {
+  const key = Buffer.allocUnsafe(PREFIX_BYTES + logical.length);
+  key.write(logical[0] === KIND_VALUE ? VALUES : RECORDS, 0, 'latin1');
+  key.writeUInt32BE(generation, 1);
+  logical.copy(key, PREFIX_BYTES);
+  return key;
+}
+
+/** The disk key of a user key, which is passed as a key string (keyText in bytes.ts). */
+export function kvKey(prefix: Buffer, key: string): Buffer {
+  const bytes = Buffer.allocUnsafe(PREFIX_BYTES + 1 + key.length);
+  prefix.copy(bytes);
+  bytes.writeUInt8(KIND_KEY, PREFIX_BYTES);
+  bytes.write(key, PREFIX_BYTES + 1, 'latin1');
+  return bytes;
+}
+
+/** True for a record of the present state: neither an earlier version nor a separately stored value. */
+export function isPresent(logical: Buffer): boolean {
+  const kind = logical[0] ?? 0;
+  return kind >= KIND_IDEMPOTENCY && kind <= KIND_RESULT;
+}
+
+/** The range of the records for which isPresent is true. */
+export function presentRange(generation: number): KeyRange {
+  return kindRange(generation, KIND_IDEMPOTENCY, KIND_RESULT);
+}
+
+/** All records of the kinds from `first` through `last`. */
+export function kindRange(generation: number, first: number, last: number): KeyRange {
+  const begin = (kind: number): Buffer => Buffer.concat([generationPrefix(generation), Buffer.of(kind)]);
+  return { gte: begin(first), lt: begin(last + 1) };
+}
+
+/**
+ * The logical key of the value of the key's record with this modRevision. The revision comes first, so values
+ * sort in the order in which they are written.
+ */
+export function valueKey(key: Uint8Array, revision: Revision): Buffer {
+  const logical = Buffer.allocUnsafe(1 + U53_BYTES + key.length);
+  logical.writeUInt8(KIND_VALUE, 0);
+  writeU53(logical, revision, 1);
+  logical.set(key, 1 + U53_BYTES);
+  return logical;
+}
+
+/** The user's key in a disk key of kind k. */
+export function userKey(key: Buffer): Buffer {
+  return key.subarray(USER_KEY_OFFSET);
+}
+
+export function sessionKey(session: number): Buffer {
+  return numberKey('s', session);
+}
+
+export function resultsKey(session: number, block: number): Buffer {
+  const key = Buffer.allocUnsafe(1 + 2 * U53_BYTES);
+  key.writeUInt8(KIND_RESULTS, 0);
+  writeU53(key, session, 1);
+  writeU53(key, block, 1 + U53_BYTES);
+  return key;
+}
+
+export function resultKey(session: number, sequence: number): Buffer {
+  const key = resultsKey(session, sequence);
+  key.writeUInt8(KIND_RESULT, 0);
+  return key;
+}
+
+export function sessionOf(logical: Buffer): number {
+  return readU53(logical, 1);
+}
+
+export function blockOf(logical: Buffer): number {
+  return readU53(logical, 1 + U53_BYTES);
+}
+
+export function flushKey(flush: number): Buffer {
+  return numberKey('M', flush);
+}
+
+const HASH: Codec<Hash64> = codec(
+  (out, { a, b }) => {
+    out.uint(a);
+    out.uint(b);
+  },
+  (reader) => {
+    const a = reader.readUint('hash', LANE_MAX);
+    return new Hash64(a, reader.readUint('hash', LANE_MAX));
+  },
+  2,
+);
+
+export const leaderFields: Codec<LeaderBallot> = fields<LeaderBallot>({
+  counter: uint('counter of the leader'),
+  replicaId: uint('leader'),
+});
+
+const marks = list(
+  'marks',
+  MARKS_MAX,
+  record<HistoryMark>('mark', {
+    revision: uint('revision'),
+    clusterMs: uint('time'),
+    revisions: uint('revisions'),
+    bytes: uint('bytes'),
+  }),
+);
+
+export const stateHeadCodec: Codec<StateHead> = extendedRecord(
+  'state head',
+  {
+    generation: uint('generation', GENERATION_MAX),
+    appliedThrough: uint('appliedThrough'),
+    revision: uint('revision'),
+    clusterMs: uint('cluster time'),
+    runningHash: HASH,
+    contentHash: HASH,
+    keys: uint('keys'),
+    configurations: configurationsCodec,
+    compactRevision: uint('compact revision'),
+    retention: fields({ keepRevisions: uint('revisions to keep'), keepMs: uint('ms to keep') }),
+    kept: fields({
+      compactedThrough: uint('compacted through'),
+      records: uint('history records'),
+      hash: HASH,
+    }),
+  },
+  // Absent in a state that has never had a leader, and in older data directories (identity-file.ts).
+  { leader: leaderFields },
+  () => ({ leader: NO_LEADER }),
+  ({ leader }) => leader.counter === 0,
+  {
+    added: {
+      programsCompactRevision: uint('compact revision of programs'),
+      programsFrom: positionCodec,
+      marks: record<HistoryMarks>('marks', { others: marks, programs: marks }),
+    },
+    // Missing below HISTORY_LEVEL.
+    older: () => NOT_MEASURED,
+    isOlder: (head) =>
+      head.programsCompactRevision + head.marks.others.length + head.marks.programs.length === 0,
+  },
+);
+
+/** The marker of a flush: the last slot it applied, and how many records it wrote. */
+const FLUSH = record('flush', { appliedThrough: uint('appliedThrough'), records: uint('records') });
+
+export function sealStateHead(flush: MarkerNumber, head: StateHead): Buffer {
+  return seal(STATE_HEAD_KEY, flush, encodeAs(stateHeadCodec, head));
+}
+
+export function unsealStateHead(sealed: Buffer): { readonly flush: MarkerNumber; readonly head: StateHead } {
+  const { marker, body } = unseal(STATE_HEAD_KEY, sealed);
+  return { flush: marker, head: decodeRecord(STATE_HEAD_KEY, body, stateHeadCodec) };
+}
+
+export function sealFlush(flush: MarkerNumber, appliedThrough: Slot, records: number): Buffer {
+  return seal(flushKey(flush), flush, encodeAs(FLUSH, { appliedThrough, records }));
+}
+
+/** The last slot that the flush applied. @throws StoreError damaged */
+export function unsealFlush(key: Buffer, sealed: Buffer): Slot {
+  return decodeRecord(key, unseal(key, sealed).body, FLUSH).appliedThrough;
+}

@@ -1,0 +1,436 @@
+/**
+ * Presents a state's two databases as one store with atomic batches (key-value separation). One database holds the
+ * records, and the other the separately stored values (kv-record.ts).
+ *
+ * Why two: LevelDB writes its memtable out as one table. If that held both records and values, it would overlap with
+ *   every other table, and the next compaction would rewrite all of them. Values alone arrive in key order, so their
+ *   tables overlap with nothing and are only moved down the levels. With 10 KB values this raises put throughput by a
+ *   fifth.
+ *
+ * Rule: the records are authoritative. New values are synced before the records of their batch. A value that a batch
+ *   removes is only marked as outdated (`O`) among the records, and is deleted by a later batch.
+ * Why safe: after any crash, every readable stub has its value. A crash can only leave behind values that no record
+ *   refers to. Each of these is either marked as outdated, or has a higher revision than the head because its flush did
+ *   not complete. Ranges that end at the head's revision return neither kind. Outdated values are deleted before a
+ *   value is written under their key. The values of an interrupted flush are deleted before anything is written,
+ *   because the next head may have their revision.
+ *
+ * If the disk loses synced values: the records hold the key of the last value written (`L`), so a missing tail is
+ * detected at startup. Other losses are detected when the value is read, and by the scrub.
+ *
+ * The space of deleted values has to be reclaimed (reclaimer.ts).
+ */
+import type { Done } from '@kvd/replica';
+import {
+  asPromise,
+  asStoreError,
+  type CompactableStore,
+  damaged,
+  eachPair,
+  failureOf,
+  firstPairs,
+  keyAfter,
+  type KeyRange,
+  keyText,
+  MemoryContent,
+  MemoryStore,
+  nameOf,
+  type OrderedStore,
+  type RangeReader,
+  readU53,
+  Reclaimer,
+  run,
+  runInSerialQueue,
+  seal,
+  sealNumbered,
+  SerialQueue,
+  type Steps,
+  type StoreBatch,
+  StoreError,
+  type StoreOp,
+  unseal,
+  wait,
+  writePages,
+} from '@kvd/storage';
+import { StateReader } from './state-reader.js';
+import {
+  ALL_VALUES,
+  bytesOfOutdated,
+  DEAD_BYTES_KEY,
+  generationOf,
+  isKeyRecord,
+  isValueKey,
+  LAST_VALUE_KEY,
+  OUTDATED_VALUES,
+  outdatedKey,
+  STATE_HEAD_KEY,
+  unsealStateHead,
+  valueOfOutdated,
+  valuesBeyond,
+} from './state-records.js';
+
+/** Opens the two databases of a state. */
+interface StateDatabases {
+  openRecords(): Promise<OrderedStore>;
+  /** @throws StoreError if the database does not exist and `create` is false */
+  openValues(create: boolean): Promise<CompactableStore>;
+  /** True if the values database exists. */
+  hasValues(): boolean;
+  /** True if the values database may be created. Verification never creates one. */
+  readonly mayCreate: boolean;
+  /** True if each page of a large batch is generated in a separate event loop turn. */
+  readonly paced: boolean;
+  /**
+   * Outdated values are deleted all at once when there are more than this many, or when they take up too much space.
+   * Each such sweep makes LevelDB write a table that overlaps with others.
+   */
+  readonly outdatedMax: number;
+  /** Deleted values may take up this much disk space, plus half of what the live values take. */
+  readonly deadBytesMax: number;
+}
+
+/** A value that no record refers to. */
+interface OutdatedValue {
+  readonly key: Buffer;
+  readonly bytes: number;
+}
+
+const NOTHING = Buffer.alloc(0);
+const VALUES_PER_TURN = 256;
+/** Outdated values may take up this much space before they are deleted. */
+const OUTDATED_BYTES_MAX = 64 * 1024 * 1024;
+
+export class StateStore implements OrderedStore {
+  private readonly batches = new SerialQueue();
+  /** The outdated values, by disk key as a key string, and their total size. */
+  private outdated = new Map<string, OutdatedValue>();
+  private outdatedBytes = 0;
+  /** True if an interrupted flush left values. The records do not mark those as outdated. */
+  private hasUnfinished = false;
+  /** The key of the last value written. Empty if it was removed, and null if there never was one. */
+  private last: Buffer | null = null;
+  /** True if `last` could not be read. The next batch then rewrites it. */
+  private isLastUnknown = false;
+  /** The space used by deleted values, and the highest key deleted by this process. */
+  private deadBytes = 0;
+  private deadThrough: Buffer | null = null;
+  private readonly reclaimer: Reclaimer;
+  /** False if no record has its value in the values database. */
+  private hasValues = false;
+  /** True if there may be values among the records, as in older directories (identity-file.ts). */
+  private hasOldValues = false;
+  /** The first failure of a write since the databases were opened. */
+  private failure: Error | null = null;
+
+  private constructor(
+    private readonly records: OrderedStore,
+    private readonly values: CompactableStore,
+    private readonly options: Pick<StateDatabases, 'paced' | 'outdatedMax' | 'deadBytesMax'>,
+  ) {
+    this.reclaimer = new Reclaimer(values);
+  }
+
+  /** @throws StoreError: locked, damaged or io */
+  static async open(databases: StateDatabases): Promise<StateStore> {
+    const records = await databases.openRecords();
+    let values: CompactableStore | null = null;
+    try {
+      values = await openValues(databases, records.get(LAST_VALUE_KEY) !== undefined);
+      const store = new StateStore(records, values, databases);
+      await asPromise<void>((done) => run(store, store.load(), done));
+      return store;
+    } catch (error) {
+      for (const store of [records, values])
+        await new Promise((resolve) => (store === null ? resolve(null) : store.close(resolve)));
+      throw asStoreError(error);
+    }
+  }
+
+  get(key: Buffer): Buffer | undefined {
+    if (!isValueKey(key)) return this.records.get(key);
+    return this.values.get(key) ?? (this.hasOldValues ? this.records.get(key) : undefined);
+  }
+
+  /** Value ranges must come after record ranges, and cannot be read in reverse. */
+  range(...ranges: readonly KeyRange[]): RangeReader {
+    const ofValues = ranges.filter(({ gte }) => isValueKey(gte));
+    if (ofValues.length === 0) {
+      // Both readers are created in the same event loop turn, so the second has the value of every stub that the first
+      // returns.
+      const values = this.hasValues ? this.values.range() : null;
+      const isOfKeys = ranges.every(({ gte }) => isKeyRecord(gte));
+      return new StateReader(this.records.range(...ranges), values, this.hasOldValues, isOfKeys);
+    }
+    if (ofValues.some(({ reverse }) => reverse)) throw new Error('values are read forwards');
+    const ofRecords = ranges.filter((range) => this.hasOldValues || !isValueKey(range.gte));
+    const records = this.records.range(...ofRecords, OUTDATED_VALUES);
+    return new StateReader(records, this.values.range(...ofValues), this.hasOldValues);
+  }
+
+  batch(ops: readonly StoreOp[], done: Done<void>): void {
+    this.batchOf([ops], done);
+  }
+
+  begin(): StoreBatch {
+    const batch = new PendingBatch(this.records.begin(), this.hasOldValues);
+    return {
+      add: (ops) => batch.add(ops),
+      write: (done) => this.write(batch, done),
+      drop: () => batch.records.drop(),
+    };
+  }
+
+  batchOf(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
+    writePages(this, pages, this.options.paced, done);
+  }
+
+  /** Deletes the outdated values now, because there may be no other batch for a long time. */
+  sweep(): void {
+    if (this.outdated.size === 0) return;
+    let batch: PendingBatch;
+    try {
+      batch = new PendingBatch(this.records.begin(), this.hasOldValues);
+    } catch {
+      // The store is closed. The next start deletes them.
+      return;
+    }
+    // A failure is reported to the next write.
+    this.write(batch, () => {}, true);
+  }
+
+  defer(task: () => void): void {
+    this.records.defer(task);
+  }
+
+  /**
+   * May also fail with StoreError damaged. If the databases are merely inconsistent with each other, both are open
+   * afterward, and an install may replace their contents.
+   */
+  open(done: Done<void>): void {
+    runInSerialQueue(this.batches, this, this.reopen(), done);
+  }
+
+  private *reopen(): Steps {
+    const error =
+      (yield* failureOf((done) => this.records.open(done))) ??
+      (yield* failureOf((done) => this.values.open(done)));
+    // The database cannot be opened. An install would not help, because it could not write either.
+    this.failure = error && new StoreError('io', error.message);
+    if (this.failure !== null) throw this.failure;
+    yield* this.load();
+  }
+
+  close(done: Done<void>): void {
+    this.reclaimer.stop();
+    runInSerialQueue(this.batches, this, closeBoth(this.values, this.records), done);
+  }
+
+  /**
+   * Checks the two databases for consistency with each other.
+   * @throws StoreError damaged, or a disk error
+   */
+  private *load(): Steps {
+    const { records, values } = this;
+    this.outdated = new Map();
+    this.outdatedBytes = 0;
+    // Until more is known, values may be in either database.
+    this.hasValues = true;
+    this.hasOldValues = true;
+    this.last = null;
+    this.isLastUnknown = true;
+    yield* eachPair(records.range(OUTDATED_VALUES), ([key, record]) =>
+      this.noteOutdated({ key: valueOfOutdated(key, record), bytes: bytesOfOutdated(key, record) }),
+    );
+    const sealedHead = records.get(STATE_HEAD_KEY);
+    const head = sealedHead && unsealStateHead(sealedHead).head;
+    const noted = this.outdated.size;
+    // An interrupted flush may have left values.
+    const unfinished = head === undefined ? values.range() : values.range(valuesBeyond(head));
+    yield* eachPair(unfinished, ([key, { length }]) => this.noteOutdated({ key, bytes: length }));
+    this.hasUnfinished = this.outdated.size > noted;
+    const last = lastValueOf(records);
+    // A value from another generation was left by an install, and is irrelevant to this state.
+    const isOurs = last !== null && last.length > 0 && generationOf(last) === head?.generation;
+    if (isOurs && !this.outdated.has(keyText(last)) && values.get(last) === undefined)
+      throw damaged(`the value written last, ${nameOf(last)}, is missing`);
+    this.last = last;
+    this.isLastUnknown = false;
+    this.hasValues = last !== null || this.outdated.size > 0;
+    this.deadBytes = deadBytesOf(records);
+    this.hasOldValues = (yield* firstPairs(records, 1, ALL_VALUES)).length > 0;
+  }
+
+  private noteOutdated(value: OutdatedValue): void {
+    this.outdated.set(keyText(value.key), value);
+    this.outdatedBytes += value.bytes;
+  }
+
+  private write(batch: PendingBatch, done: Done<void>, mustSweep = false): void {
+    this.batches.run((release) => {
+      const end = (error: Error | null): void => {
+        this.failure ??= error;
+        release();
+        done(error, undefined);
+      };
+      const { added, records } = batch;
+      const { failure } = this;
+      if (failure !== null) {
+        records.drop();
+        return this.defer(() => end(failure));
+      }
+      // Values that are marked as outdated must also be deleted before any of them is written again, because the mark
+      // would then be wrong.
+      const sweeps =
+        this.outdated.size > 0 &&
+        (mustSweep ||
+          this.hasUnfinished ||
+          this.outdated.size > this.options.outdatedMax ||
+          this.outdatedBytes > OUTDATED_BYTES_MAX ||
+          added.some(({ key }) => this.outdated.has(keyText(key))));
+      if (mustSweep && !sweeps) {
+        // Another batch has deleted the outdated values meanwhile.
+        records.drop();
+        return this.defer(() => end(null));
+      }
+      this.writeValues(added, sweeps, (error) => {
+        if (error !== null) {
+          records.drop();
+          return end(error);
+        }
+        this.writeRecords(batch, sweeps, end);
+      });
+    });
+  }
+
+  private writeValues(added: readonly StoreOp[], sweeps: boolean, done: (error: Error | null) => void): void {
+    if (added.length === 0 && !sweeps) return done(null);
+    // The values are on disk before the callback, so records may refer to them from now on.
+    this.hasValues = true;
+    const swept = sweeps ? [...this.outdated.values()].map(({ key }) => ({ key, value: null })) : [];
+    this.values.batchOf(inSlices([...swept, ...added]), done);
+  }
+
+  private writeRecords(batch: PendingBatch, sweeps: boolean, end: (error: Error | null) => void): void {
+    const { added, removed, records } = batch;
+    const notes: StoreOp[] = [];
+    const swept = sweeps ? [...this.outdated.values()] : [];
+    for (const { key } of swept) notes.push({ key: outdatedKey(key), value: null });
+    for (const value of removed) notes.push(outdatedMarkerOf(value));
+    const isSwept = sweeps && this.last !== null && this.outdated.has(keyText(this.last));
+    // The `L` record remains even when the value is removed: it indicates that this state must not be opened without
+    // its values.
+    const last = added.at(-1)?.key ?? (isSwept || this.isLastUnknown ? NOTHING : this.last);
+    if (last !== null && last !== this.last)
+      notes.push({ key: LAST_VALUE_KEY, value: seal(LAST_VALUE_KEY, 0, last) });
+    const sweptBytes = swept.reduce((sum, { bytes }) => sum + bytes, 0);
+    if (sweeps) {
+      const deadBytes = this.deadBytes + sweptBytes;
+      notes.push({ key: DEAD_BYTES_KEY, value: sealNumbered(DEAD_BYTES_KEY, 0, deadBytes, NOTHING) });
+    }
+    try {
+      records.add(notes);
+    } catch (error) {
+      records.drop();
+      return this.defer(() => end(asStoreError(error)));
+    }
+    records.write((error) => {
+      if (error === null) {
+        this.last = last;
+        this.isLastUnknown = false;
+        if (sweeps) this.onSwept(swept, sweptBytes);
+        for (const value of removed) this.noteOutdated(value);
+      }
+      end(error);
+    });
+  }
+
+  private onSwept(swept: readonly OutdatedValue[], sweptBytes: number): void {
+    this.outdated = new Map();
+    this.outdatedBytes = 0;
+    this.hasUnfinished = false;
+    this.deadBytes += sweptBytes;
+    for (const { key } of swept)
+      if (this.deadThrough === null || this.deadThrough.compare(key) < 0) this.deadThrough = key;
+    this.reclaimSpace();
+  }
+
+  private reclaimSpace(): void {
+    const { deadBytes, deadThrough } = this;
+    const { deadBytesMax } = this.options;
+    if (deadThrough === null) return;
+    this.reclaimer.reclaim(
+      { ...ALL_VALUES, lt: keyAfter(deadThrough) },
+      (bytes) => deadBytes >= deadBytesMax + Math.max(0, bytes - deadBytes) / 2,
+      (bytesLeft) => {
+        if (bytesLeft === null) return;
+        this.deadBytes -= deadBytes;
+        // More were deleted in the meantime.
+        if (this.deadBytes > 0) this.reclaimSpace();
+      },
+    );
+  }
+}
+
+/** A batch under construction. Its records are passed to the database's batch immediately. */
+class PendingBatch {
+  readonly added: StoreOp[] = [];
+  readonly removed: OutdatedValue[] = [];
+
+  constructor(
+    readonly records: StoreBatch,
+    private readonly hasOldValues: boolean,
+  ) {}
+
+  add(ops: readonly StoreOp[]): void {
+    if (!ops.some(({ key }) => isValueKey(key))) return this.records.add(ops);
+    const rest: StoreOp[] = [];
+    for (const op of ops) {
+      const { key, value, freed } = op;
+      if (!isValueKey(key)) rest.push(op);
+      else if (value !== null) this.added.push(op);
+      else {
+        this.removed.push({ key, bytes: freed ?? 0 });
+        if (this.hasOldValues) rest.push(op);
+      }
+    }
+    this.records.add(rest);
+  }
+}
+
+function outdatedMarkerOf({ key, bytes }: OutdatedValue): StoreOp {
+  const noted = outdatedKey(key);
+  return { key: noted, value: sealNumbered(noted, 0, bytes, NOTHING) };
+}
+
+async function openValues(databases: StateDatabases, mustExist: boolean): Promise<CompactableStore> {
+  if (mustExist) return databases.openValues(false);
+  if (databases.mayCreate) return databases.openValues(true);
+  return databases.hasValues() ? databases.openValues(false) : new MemoryStore(new MemoryContent());
+}
+
+function lastValueOf(records: OrderedStore): Buffer | null {
+  const record = records.get(LAST_VALUE_KEY);
+  return record === undefined ? null : unseal(LAST_VALUE_KEY, record).body;
+}
+
+function* inSlices(ops: readonly StoreOp[]): Generator<readonly StoreOp[]> {
+  for (let start = 0; start < ops.length; start += VALUES_PER_TURN)
+    yield ops.slice(start, start + VALUES_PER_TURN);
+}
+
+/** Used only to decide when to reclaim space. Starts at 0 if it cannot be read. */
+function deadBytesOf(records: OrderedStore): number {
+  try {
+    const record = records.get(DEAD_BYTES_KEY);
+    return record === undefined ? 0 : readU53(unseal(DEAD_BYTES_KEY, record).body, 0);
+  } catch {
+    return 0;
+  }
+}
+
+/** Closes the second store even if closing the first one fails. */
+function* closeBoth(first: OrderedStore, second: OrderedStore): Steps {
+  const failure = yield* failureOf((done) => first.close(done));
+  yield* wait((done) => second.close(done));
+  if (failure !== null) throw failure;
+}

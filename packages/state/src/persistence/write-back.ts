@@ -1,0 +1,141 @@
+/**
+ * The write-back cache: changes that are applied but not yet on disk, and a bounded cache of records that are
+ * (ARCHITECTURE, "The state"). A read checks the active layer, the frozen layer, the cache, and then the disk.
+ */
+import { isDeletedIn, type DeleteSet } from '../kv/delete-set.js';
+import { isIn, type KeyStringRange } from '../kv/key-range.js';
+import { type KvRecord, storedOf } from '../kv/kv-record.js';
+import { RecordCache } from './record-cache.js';
+import { KeyOrder } from './sorted-keys.js';
+
+/** Sorting a layer's keys costs as much as this many full passes over them. */
+const PASSES_MAX = 16;
+
+/** An in-memory layer of changes (a memtable): records by key string (bytes.ts). Null marks a deleted key. */
+export class Layer {
+  private readonly records = new Map<string, KvRecord | null>();
+  /** Built lazily, after a scan or after many range lookups. */
+  private order: KeyOrder | null = null;
+  private passes = 0;
+  /** Keys that were deleted in bulk. If a key is also in `records`, that entry is newer. */
+  readonly deleted: DeleteSet[] = [];
+
+  get size(): number {
+    return this.deleted.reduce((size, { length }) => size + length, this.records.size);
+  }
+
+  get(key: string): KvRecord | null | undefined {
+    const record = this.records.get(key);
+    if (record !== undefined || this.deleted.length === 0) return record;
+    return isDeletedIn(this.deleted, key) ? null : undefined;
+  }
+
+  set(key: string, record: KvRecord | null): void {
+    if (this.order !== null && !this.records.has(key)) this.order.add(key);
+    this.records.set(key, record);
+  }
+
+  /** The keys in a range that were set or deleted individually, in scan order. */
+  keysIn({ from, to }: KeyStringRange, reverse: boolean): Generator<string> {
+    this.order ??= new KeyOrder(this.records.keys());
+    return this.order.keysIn(from, to, reverse);
+  }
+
+  delete(deleteSet: DeleteSet): void {
+    const { records } = this;
+    if (deleteSet.length < records.size) for (const key of deleteSet.keys) records.delete(key);
+    else for (const key of records.keys()) if (deleteSet.indexOf(key) >= 0) records.delete(key);
+    this.deleted.push(deleteSet);
+  }
+
+  /** The keys in the range that were set or deleted individually, in any order. */
+  *changedIn(range: KeyStringRange): Generator<readonly [key: string, record: KvRecord | null]> {
+    if (this.order === null && this.passes < PASSES_MAX) {
+      this.passes += 1;
+      for (const change of this.records) if (isIn(change[0], range)) yield change;
+      return;
+    }
+    for (const key of this.keysIn(range, false)) {
+      const record = this.records.get(key);
+      if (record !== undefined) yield [key, record];
+    }
+  }
+
+  /** The keys that were set or deleted individually. */
+  changed(): Iterable<readonly [key: string, record: KvRecord | null]> {
+    return this.records;
+  }
+
+  /** The keys that were deleted in bulk and not set again. A key may appear twice. */
+  *swept(): Generator<string> {
+    for (const { keys } of this.deleted) for (const key of keys) if (!this.records.has(key)) yield key;
+  }
+}
+
+export class WriteBack {
+  active = new Layer();
+  /** The layer that a flush is writing. */
+  frozen: Layer | null = null;
+  /** The size of all records set since the last freeze, including those superseded since. */
+  activeBytes = 0;
+  /**
+   * Records that are on disk, and those that a flush is writing. Until the flush completes, the frozen layer takes
+   * precedence.
+   */
+  readonly cache: RecordCache;
+
+  constructor(cacheBytes: number) {
+    this.cache = new RecordCache(cacheBytes);
+  }
+
+  get dirtyKeys(): number {
+    return this.active.size + (this.frozen?.size ?? 0);
+  }
+
+  /**
+   * Returns the newest record in memory, null if the key is known not to exist, or undefined if the disk has to be
+   * read.
+   */
+  get(key: string): KvRecord | null | undefined {
+    const dirty = this.dirty(key);
+    return dirty === undefined ? this.cache.get(key) : dirty;
+  }
+
+  /**
+   * Like `get()`, but the result is valid only until the next call to any method. If the record is on disk and its
+   * value is stored separately, the result is a stub.
+   */
+  lend(key: string): KvRecord | null | undefined {
+    const dirty = this.dirty(key);
+    if (dirty !== undefined) return dirty;
+    const cached = this.cache.lend(key);
+    return cached ? storedOf(cached) : cached;
+  }
+
+  private dirty(key: string): KvRecord | null | undefined {
+    const record = this.active.get(key);
+    return record === undefined ? this.frozen?.get(key) : record;
+  }
+
+  set(key: string, record: KvRecord | null): void {
+    this.active.set(key, record);
+    if (record !== null) this.activeBytes += record.length;
+  }
+
+  freeze(): Layer {
+    this.frozen = this.active;
+    this.active = new Layer();
+    this.activeBytes = 0;
+    return this.frozen;
+  }
+
+  /** Called when the frozen layer is on disk. */
+  thaw(): void {
+    this.frozen = null;
+  }
+
+  /** Newest first. */
+  layers(): Layer[] {
+    return this.frozen === null ? [this.active] : [this.active, this.frozen];
+  }
+}

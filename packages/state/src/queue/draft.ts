@@ -1,0 +1,73 @@
+/** The uncommitted changes of a revision, to which the queues add their own. */
+import { keyBytes, keyText } from '@kvd/storage';
+import type { KeySpace } from '../kv/key-space.js';
+import { type Change, accountOf, type KvRecord, leaseOf, valueLengthOf, valueOf } from '../kv/kv-record.js';
+import type { QueueIndex } from './queue-index.js';
+import type { QueueTable } from './queue-table.js';
+
+export class RevisionDraft {
+  /** The queues that the changes touch. */
+  readonly queues = new Set<QueueIndex>();
+  private readonly changes = new Map<string, Change>();
+
+  constructor(
+    private readonly space: KeySpace,
+    private readonly table: QueueTable,
+    changes: readonly Change[],
+  ) {
+    for (const change of changes) this.set(change);
+  }
+
+  get list(): readonly Change[] {
+    return [...this.changes.values()];
+  }
+
+  /** Returns the key's value after these changes, or null if it does not exist or is larger than `bytesMax`. */
+  valueOf(key: string, bytesMax: number): Uint8Array | null {
+    const change = this.changes.get(key);
+    const stored = change === undefined ? this.space.lend(key) : change.after;
+    if (stored === null || valueLengthOf(stored) > bytesMax) return null;
+    return valueOf(change?.after ?? (this.space.lookup(key) as KvRecord));
+  }
+
+  has(key: string): boolean {
+    const change = this.changes.get(key);
+    return (change === undefined ? this.space.lend(key) : change.after) !== null;
+  }
+
+  put(key: string, value: string | Uint8Array, lease = 0): void {
+    const bytes = typeof value === 'string' ? Buffer.from(value) : value;
+    const before = this.before(key);
+    // The key still counts against its writer's quota. A key created by the state machine counts against none.
+    const present = this.changes.get(key)?.after ?? before;
+    const account = present === null ? 0 : accountOf(present);
+    this.set({ key, before, after: this.space.recordOfPut(keyBytes(key), bytes, before, account, lease) });
+  }
+
+  delete(key: string): void {
+    this.set({ key, before: this.before(key), after: null });
+  }
+
+  /** Rewrites a key with the same value, changing only its revision and version, so that watchers read it again. */
+  touch(key: string): void {
+    // A name that comes from JSON may contain characters that do not fit in a byte. On disk it would denote a different
+    // key.
+    if (keyText(keyBytes(key)) !== key) return;
+    const change = this.changes.get(key);
+    const record = change === undefined ? this.space.lookup(key) : change.after;
+    if (record !== null) this.put(key, Buffer.from(valueOf(record)), leaseOf(record));
+  }
+
+  private before(key: string): Change['before'] {
+    const change = this.changes.get(key);
+    return change === undefined ? this.space.before(key) : change.before;
+  }
+
+  /** A key that is created and deleted within the revision does not count as changed. */
+  private set(change: Change): void {
+    if (change.before === null && change.after === null) this.changes.delete(change.key);
+    else this.changes.set(change.key, change);
+    const queue = this.table.note(change.key, change.after);
+    if (queue !== null) this.queues.add(queue);
+  }
+}

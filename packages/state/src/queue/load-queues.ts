@@ -1,0 +1,28 @@
+/** Builds the queue table from the keys on disk. */
+import type { Done } from '@kvd/replica';
+import { forEachPair, keyBytes, keyText, type OrderedStore } from '@kvd/storage';
+import { checkRecord } from '../kv/kv-record.js';
+import { generationPrefix, kvKey, stateKey, userKey } from '../persistence/state-records.js';
+import { completed } from '../persistence/out-of-line-values.js';
+import { QUEUES, queueKeyOf } from './queue-keys.js';
+import { QueueTable } from './queue-table.js';
+import { prefixEnd } from '@kvd/protocol';
+
+/** Reports StoreError damaged, or a disk error, to `done`. */
+export function loadQueues(store: OrderedStore, generation: number, done: Done<QueueTable>): void {
+  const table = new QueueTable();
+  const prefix = generationPrefix(generation);
+  const from = kvKey(prefix, QUEUES);
+  forEachPair(
+    store.range({ gte: from, lt: Buffer.from(prefixEnd(from)) }),
+    ([diskKey, record]) => {
+      const key = userKey(diskKey);
+      const text = keyText(key);
+      // The table does not index the contents of jobs.
+      if (queueKeyOf(text)?.kind === 'job') return;
+      const read = (logical: Buffer): Buffer | undefined => store.get(stateKey(generation, logical));
+      table.note(text, completed(keyBytes(text), checkRecord(key, record), read));
+    },
+    (error) => done(error, table),
+  );
+}

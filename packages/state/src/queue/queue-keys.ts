@@ -1,0 +1,89 @@
+/**
+ * Parses and builds the keys under `kvd/queue/` (JOBS.md, "Keys"). Keys, queue names and job ids are held as key
+ * strings, with one character per byte (bytes.ts).
+ */
+import { JOB_ID_BYTES_MAX, JOURNAL_NAME_BYTES_MAX } from '@kvd/protocol';
+import { keyBytes, keyText } from '@kvd/storage';
+import type { DeleteSet } from '../kv/delete-set.js';
+
+/** All queues are below this prefix. */
+export const QUEUES = 'kvd/queue/';
+
+/** The key `kvd/queue/QUEUE/KIND/REST`. */
+export interface QueueKey {
+  readonly queue: string;
+  readonly kind: string;
+  readonly rest: string;
+  /** True if the kind is followed by a slash. */
+  readonly hasRest: boolean;
+}
+
+/** Returns null if the key does not belong to a queue. */
+export function queueKeyOf(key: string): QueueKey | null {
+  if (!key.startsWith(QUEUES)) return null;
+  const name = key.indexOf('/', QUEUES.length);
+  if (name < 0) return null;
+  const slash = key.indexOf('/', name + 1);
+  const end = slash < 0 ? key.length : slash;
+  return {
+    queue: key.slice(QUEUES.length, name),
+    kind: key.slice(name + 1, end),
+    rest: key.slice(end + 1),
+    hasRest: slash >= 0,
+  };
+}
+
+/** The prefix of a queue's keys. */
+export function prefixOf(name: string): string {
+  return `${QUEUES}${name}/`;
+}
+
+export function containsQueueKeys(deleted: DeleteSet): boolean {
+  return deleted.keys[deleted.placeOf(QUEUES)]?.startsWith(QUEUES) === true;
+}
+
+/** Converts a name or id from a key string to the form that clients use. */
+export function asName(text: string): string {
+  return keyBytes(text).toString();
+}
+
+/** Converts a name or id to the key string that the state holds in memory. */
+export function asText(name: string): string {
+  return keyText(Buffer.from(name));
+}
+
+/** True if a command could name this queue. Keys written by hand may contain any bytes. */
+export function isQueueName(text: string): boolean {
+  return text.length <= JOURNAL_NAME_BYTES_MAX && isPrintable(text);
+}
+
+/** True if a command could name this job, worker or schedule. */
+export function isId(text: string): boolean {
+  return text.length <= JOB_ID_BYTES_MAX && isPrintable(text);
+}
+
+/** The time that scheduledJobId() appends has this many characters. */
+const SCHEDULED_SUFFIX_LENGTH = '@2000-01-01T00:00:00.000Z'.length;
+
+/** True if a command could name the jobs of this schedule. */
+export function isScheduleId(text: string): boolean {
+  return text.length + SCHEDULED_SUFFIX_LENGTH <= JOB_ID_BYTES_MAX && isPrintable(text);
+}
+
+/** True if the text is valid UTF-8, not empty, and free of control characters. */
+function isPrintable(text: string): boolean {
+  if (/^[ -~]+$/.test(text)) return true;
+  const name = asName(text);
+  return name !== '' && !/\p{Cc}/u.test(name) && asText(name) === text;
+}
+
+const STEP = /^((?:[^/%]|%25|%2F)+)\/(\d{5})$/;
+
+/**
+ * The inverse of stepKey(). `rest` is the part of the key after `step/`. Returns null if it is not a valid step key.
+ */
+export function stepIn(rest: string): { readonly id: string; readonly number: number } | null {
+  const [, escaped, digits] = STEP.exec(rest) ?? [];
+  if (escaped === undefined) return null;
+  return { id: escaped.replaceAll('%2F', '/').replaceAll('%25', '%'), number: Number(digits) };
+}

@@ -1,0 +1,142 @@
+/**
+ * Queue timers. Finds the queues with work that no command will trigger: delayed jobs and schedules that are due,
+ * finished jobs that expire, and moves that an earlier revision had no budget for. Only the leader polls them, so
+ * nothing here affects apply.
+ *
+ * Rule: the cost of one round is bounded, and queues with little work never wait for those with a lot.
+ * Why: a queue with 100,000 due jobs or a huge schedule must not delay any other queue.
+ */
+import { journalDigits, QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
+import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/replica';
+import { asBuffer } from '@kvd/storage';
+import { type KvRecord, valueLengthOf, valueOf } from '../kv/kv-record.js';
+import { remainingJobStarts } from './rate-limit.js';
+import { type QueueIndex, splitEntry, TIME_DIGITS } from './queue-index.js';
+import { asName, isQueueName, isScheduleId, prefixOf } from './queue-keys.js';
+import type { SortedStringSet } from './sorted-string-set.js';
+
+// Costs are estimates, in units of one job move.
+
+/** A queue that costs more is heavy. Each round serves one heavy queue, in round-robin order. */
+const LIGHT_COST_MAX = 64;
+/** The budget for all light queues in a round. */
+const ROUND_COST_MAX = 2_048;
+/** The budget for one queue's schedules in a round. The first schedule always runs. */
+const SCHEDULES_COST_MAX = 1_024;
+const SCHEDULE_COST = 8;
+const BYTES_PER_UNIT = 1_024;
+
+/** The part of the key space that is used here. */
+interface KeyReader {
+  lend(key: string): KvRecord | null;
+  lookup(key: string): KvRecord | null;
+}
+
+export class QueueTimers {
+  /** The earliest time at which each queue may have work, ordered with the least recently served queue first. */
+  private readonly dueMs = new Map<QueueIndex, number>();
+  private readonly changed = new Set<QueueIndex>();
+
+  onChanged(queue: QueueIndex): void {
+    const { lists, nextRuns, workers } = queue;
+    const hasTimers = lists.delayed.size + lists.done.size + nextRuns.size + workers.gone.size > 0;
+    if (hasTimers || (lists.waiting.size > 0 && workers.size > 0)) this.changed.add(queue);
+    else {
+      this.changed.delete(queue);
+      this.dueMs.delete(queue);
+    }
+  }
+
+  /** What the leader should propose now. Calling it moves the returned queues to the end of the round-robin order. */
+  nextRound(moment: ClockReading, keys: KeyReader, isWanted: ScheduleFilter): DueQueueWork {
+    for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
+    this.changed.clear();
+    const served: QueueIndex[] = [];
+    const queues: string[] = [];
+    const schedules: DueSchedule[] = [];
+    let spent = 0;
+    let hasHeavy = false;
+    for (const [queue, dueMs] of this.dueMs) {
+      if (dueMs > moment.wallMs || !isQueueName(queue.name)) continue;
+      const moves = isLeftByOldRelease(queue, keys) ? 0 : dueMoves(queue, moment);
+      const runs = dueRuns(queue, moment.wallMs, keys, isWanted);
+      const cost = moves + runs.cost;
+      const isHeavy = cost > LIGHT_COST_MAX;
+      if (cost === 0 || (isHeavy && hasHeavy)) continue;
+      if (isHeavy) hasHeavy = true;
+      else spent += cost;
+      served.push(queue);
+      if (moves > 0) queues.push(asName(queue.name));
+      schedules.push(...runs.schedules);
+      if (spent >= ROUND_COST_MAX || served.length === QUEUE_TIMERS_PER_COMMAND_MAX) break;
+    }
+    for (const queue of served) {
+      this.dueMs.delete(queue);
+      this.changed.add(queue);
+    }
+    return { queues, schedules };
+  }
+}
+
+function earliestWorkMs(queue: QueueIndex): number {
+  const { lists, nextRuns, workers } = queue;
+  if (workers.gone.size > 0 || queue.nextAssignment !== undefined) return 0;
+  const timeOf = ({ first }: SortedStringSet): number =>
+    first === undefined ? Number.POSITIVE_INFINITY : Number(first.slice(0, TIME_DIGITS));
+  return Math.min(timeOf(lists.delayed), timeOf(lists.done), timeOf(nextRuns));
+}
+
+/** Estimates how many jobs can be moved now. Stops counting once the queue is known to be heavy. */
+function dueMoves(queue: QueueIndex, { clusterMs, wallMs }: ClockReading): number {
+  const { lists, workers, limit, begun } = queue;
+  const end = journalDigits(wallMs + 1);
+  let moves = workers.gone.size;
+  if (queue.nextAssignment !== undefined && remainingJobStarts(limit, begun, clusterMs) > 0) moves += 1;
+  for (const list of [lists.delayed, lists.done])
+    for (const entry of list.from('')) {
+      if (entry >= end || moves > LIGHT_COST_MAX) break;
+      moves += 1;
+    }
+  return moves;
+}
+
+/** The schedules that are due or new, oldest first. */
+function dueRuns(
+  queue: QueueIndex,
+  wallMs: number,
+  keys: KeyReader,
+  isWanted: ScheduleFilter,
+): { readonly schedules: readonly DueSchedule[]; readonly cost: number } {
+  const schedules: DueSchedule[] = [];
+  let cost = 0;
+  for (const entry of queue.nextRuns.from('')) {
+    const [time, id] = splitEntry(entry);
+    const atMs = Number(time);
+    if (atMs > wallMs) break;
+    const record = queue.schedules.get(id);
+    if (record === undefined || !isScheduleId(id)) continue;
+    const schedule = { queue: asName(queue.name), id: asName(id), atMs, timetable: record.timetable };
+    if (!isWanted(schedule)) continue;
+    const sizeOf = (kind: string): number => {
+      const stored = keys.lend(`${prefixOf(queue.name)}${kind}/${id}`);
+      return stored === null ? 0 : valueLengthOf(stored);
+    };
+    const own = SCHEDULE_COST + (sizeOf('schedule') + sizeOf('scheduled')) / BYTES_PER_UNIT;
+    if (schedules.length > 0 && cost + own > SCHEDULES_COST_MAX) break;
+    schedules.push(schedule);
+    cost += own;
+  }
+  return { schedules, cost };
+}
+
+/**
+ * True if the queue's only work is a delayed job from release 0.3.0 and no newer worker is waiting for it. The job then
+ * stays where that release left it, so that an upgrade alone changes no key.
+ */
+function isLeftByOldRelease({ name, lists, workers }: QueueIndex, keys: KeyReader): boolean {
+  const { first } = lists.delayed;
+  if (first === undefined || workers.leastLoaded !== undefined || workers.gone.size + lists.done.size > 0)
+    return false;
+  const job = keys.lookup(`${prefixOf(name)}job/${splitEntry(first)[1]}`);
+  return job !== null && /"backoffMs":\d+\}$/.test(asBuffer(valueOf(job).subarray(-32)).toString());
+}

@@ -1,0 +1,273 @@
+/**
+ * Exactly-once execution. Deduplicates commands by session sequence number or by Idempotency-Key, so that a command
+ * takes effect once no matter how often it appears in the log. Also answers queries for a command's outcome (PROTOCOL,
+ * "Exactly once"). The commands themselves are executed in state-model.ts.
+ */
+import {
+  type Principal,
+  type ClusterMs,
+  type Command,
+  type CommandResult,
+  nameOfOwner,
+  type Origin,
+  type SessionId,
+} from '@kvd/protocol';
+import { type Decoded, DONE, errorResult } from '../apply/batches.js';
+import type { PreparedRanges, SlotTally } from '../kv/delete-ranges.js';
+import type { IdempotencyTable } from './idempotency-table.js';
+import type { RightsTable } from '../auth/auth-table.js';
+import { largeBytesOf, type Session, type SessionTable } from './session-table.js';
+import type { QuotaOwner } from '../auth/quota-owner.js';
+
+/**
+ * Stored in place of a result after a client queries the outcome of an operation that was never applied. No command
+ * returns this error by itself. The text is part of the content hash, so it must never change.
+ */
+const FENCED = errorResult(
+  'KVD_FENCED',
+  'it was asked what became of this, when nothing had: now nothing will',
+);
+
+/** Stored in place of the result of a command that a recovery skipped (APPLY-FAILURES, "Skipping a command"). */
+const SKIPPED = errorResult(
+  'KVD_FENCED',
+  'this request stopped the cluster and was skipped by kvctl recover; it was not applied and must not be sent again',
+);
+
+export type Mutation = Extract<Command, { readonly origin: Origin }>;
+
+/** The context in which a command runs. */
+export interface CommandContext {
+  /** A number that identifies the slot and the command's index in its batch. */
+  readonly position: number;
+  readonly wallMs: number;
+  readonly ranges: PreparedRanges;
+  readonly inSlot: SlotTally;
+  readonly idempotencyKey: Uint8Array;
+  /** The name of the requesting token. Empty if the request had no token. */
+  readonly asker: string;
+  readonly isAdmin: boolean;
+  /** The token whose quota is charged for the keys written, or null if there is none. */
+  readonly writer: Principal | null;
+  /** The owner of the requesting token, used to decide whether it may acquire more resources. */
+  readonly taker: QuotaOwner;
+  readonly principal: string;
+  readonly reason: string;
+}
+
+/** Executes the commands. */
+interface CommandExecutor {
+  nowMs(): ClusterMs;
+  run(decoded: Decoded, call: CommandContext): CommandResult;
+  mutate(command: Mutation, call: CommandContext, session: Session): CommandResult;
+  /** True if the command at this position is a placeholder for one that a recovery skips. */
+  isSkipped(position: number): boolean;
+}
+
+export class ExactlyOnce {
+  private readonly sessions: SessionTable;
+  private readonly idempotency: IdempotencyTable;
+  private readonly rights: RightsTable;
+
+  constructor(
+    tables: { sessions: SessionTable; idempotency: IdempotencyTable; rights: RightsTable },
+    private readonly model: CommandExecutor,
+  ) {
+    this.sessions = tables.sessions;
+    this.idempotency = tables.idempotency;
+    this.rights = tables.rights;
+  }
+
+  /**
+   * True if the command was already applied or never will be, so that its result does not depend on any keys. `owner`
+   * is the owner of its token.
+   */
+  isAnswered(decoded: Decoded, owner: string): boolean {
+    if (decoded.type === 'error') return true;
+    if (decoded.type === 'keyed') {
+      const key = this.scopedKey(decoded.idempotencyKey, owner);
+      return this.idempotency.resultOf(key) !== undefined || this.isAnswered(decoded.inner, owner);
+    }
+    const { command } = decoded;
+    if (!('origin' in command) || command.origin.session === 0) return false;
+    const session = this.sessions.get(command.origin.session);
+    return (
+      session === undefined ||
+      command.origin.sequence < session.lowest ||
+      session.results.has(command.origin.sequence)
+    );
+  }
+
+  runKeyed(
+    { idempotencyKey, bytes, inner }: Extract<Decoded, { type: 'keyed' }>,
+    call: CommandContext,
+  ): CommandResult {
+    // The response would be stored under the key and could itself be queried, and so on indefinitely.
+    if (inner.type === 'plain' && OUTCOME_QUERIES.has(inner.command.type))
+      return errorResult('KVD_BAD_REQUEST', 'a request about an outcome cannot have an Idempotency-Key');
+    const key = this.scopedKey(idempotencyKey, call.taker.owner);
+    const known = this.idempotency.find(key, bytes);
+    if (known === 'conflict') {
+      return errorResult('KVD_IDEMPOTENCY_CONFLICT', 'this Idempotency-Key was used for another request');
+    }
+    if (known !== undefined) return known;
+    if (!this.idempotency.mayKeep(call.taker)) return TOO_MANY_KEYS;
+    const result = this.model.run(inner, { ...call, idempotencyKey });
+    // A session stores the results of its own commands, so nothing is lost if this table has no space for one.
+    const isSurplus =
+      isNumbered(inner) && !this.idempotency.mayKeepLarge(call.taker) && largeBytesOf(result) > 0;
+    if (result.type !== 'error' && !isSurplus) this.idempotency.keep(key, bytes, result, this.model.nowMs());
+    return result;
+  }
+
+  /**
+   * Returns an idempotency key in the form that the table stores. While authentication is enabled, keys are scoped to
+   * each token, so that no client can obtain another's result. A request from before authentication was enabled may be
+   * retried, and must not be applied twice.
+   */
+  private scopedKey(key: Uint8Array, owner: string): Uint8Array {
+    if (owner === '') return key;
+    const own = Buffer.concat([Buffer.from(`${owner}\0`), key]);
+    if (this.idempotency.resultOf(own) !== undefined) return own;
+    if (!this.rights.enabled) return key;
+    return this.idempotency.resultOf(key) !== undefined && !this.isOfToken(key) ? key : own;
+  }
+
+  /** True if the key, in the form that the table stores, is scoped to a token. */
+  private isOfToken(key: Uint8Array): boolean {
+    const end = key.indexOf(0);
+    if (end <= 0) return false;
+    const name = nameOfOwner(Buffer.from(key.subarray(0, end)).toString('utf8'));
+    return this.rights.has(name) || this.rights.wasRevoked(name);
+  }
+
+  openSession({ position, taker }: CommandContext, principal: string): CommandResult {
+    if (!this.sessions.mayOpen(taker)) return errorResult('KVD_OVERLOADED', 'too many sessions are open');
+    this.sessions.open(position, this.model.nowMs(), taker.owner || principal);
+    return { type: 'session', session: position };
+  }
+
+  keepAlive(id: SessionId): CommandResult {
+    const session = this.sessions.get(id);
+    if (session === undefined) return expired(id);
+    this.sessions.touch(session, this.model.nowMs());
+    return DONE;
+  }
+
+  closeSession(id: SessionId): CommandResult {
+    const session = this.sessions.get(id);
+    if (session !== undefined) this.sessions.remove(session);
+    return DONE;
+  }
+
+  /**
+   * Runs a session's command exactly once. A retry gets the stored result. Errors are not stored: they changed nothing,
+   * so a later attempt may succeed. (S8)
+   */
+  mutateOnce(command: Mutation, call: CommandContext): CommandResult {
+    const { session: id, sequence, lowestUnanswered } = command.origin;
+    const session = this.sessions.get(id);
+    if (session === undefined) return expired(id);
+    this.sessions.touch(session, this.model.nowMs());
+    if (sequence < session.lowest) {
+      const message = `session ${id} has acknowledged all results below ${session.lowest}, so that of ${sequence} is gone`;
+      return errorResult('KVD_SEQUENCE_FORGOTTEN', message);
+    }
+    this.sessions.advance(session, lowestUnanswered);
+    const stored = session.results.get(sequence);
+    if (stored !== undefined) return stored;
+    if (!this.sessions.hasRoom(session, call.taker)) return tooManyResults(id);
+    const result = this.model.mutate(command, call, session);
+    // A client that revokes its own token thereby closes this session.
+    const isOpen = this.sessions.get(id) === session;
+    if (isOpen && result.type !== 'error' && mayChange(command))
+      this.sessions.store(session, sequence, result);
+    return result;
+  }
+
+  /** True if there is space for a large result, both in the session and under the idempotency key. */
+  hasRoomForLarge({ idempotencyKey, taker }: CommandContext, session: Session | null): boolean {
+    if (session !== null && !this.sessions.hasRoomForLarge(session)) return false;
+    return idempotencyKey.length === 0 || this.idempotency.mayKeepLarge(taker);
+  }
+
+  /**
+   * Returns the outcome of an operation. If it was not applied, it is fenced: a stored error ensures that it never will
+   * be.
+   */
+  outcome(id: number, sequence: number, { taker, position }: CommandContext): CommandResult {
+    const session = this.sessions.get(id);
+    if (session === undefined) return outcomeOf({ status: 'forgotten' });
+    const stored = session.results.get(sequence);
+    if (stored !== undefined) return outcomeFromStored(stored);
+    if (sequence < session.lowest) return outcomeOf({ status: 'answered' });
+    if (!this.sessions.hasRoom(session, taker)) return tooManyResults(id);
+    this.sessions.store(session, sequence, this.fenceAt(position));
+    return outcomeOf({ status: 'never' });
+  }
+
+  keyedOutcome(
+    idempotencyKey: Uint8Array,
+    { asker, isAdmin, taker, position }: CommandContext,
+  ): CommandResult {
+    const key = this.scopedKey(idempotencyKey, taker.owner);
+    // A key that predates authentication may hold another client's result.
+    const predatesAuth = asker !== '' && key === idempotencyKey;
+    if (this.rights.enabled && predatesAuth && !isAdmin) return FOREIGN_KEY;
+    const kept = this.idempotency.resultOf(key);
+    if (kept !== undefined) return outcomeFromStored(kept);
+    if (!this.idempotency.mayKeep(taker)) return TOO_MANY_KEYS;
+    this.idempotency.fence(key, this.fenceAt(position), this.model.nowMs());
+    return outcomeOf({ status: 'never' });
+  }
+
+  private fenceAt(position: number): CommandResult {
+    return this.model.isSkipped(position) ? SKIPPED : FENCED;
+  }
+}
+
+const TOO_MANY_KEYS = errorResult('KVD_OVERLOADED', 'too many Idempotency-Keys are in use');
+
+const FOREIGN_KEY = errorResult(
+  'KVD_FORBIDDEN',
+  'this Idempotency-Key is from before the rights: an admin may ask about it, or repeat the request with it',
+);
+
+const OUTCOME_QUERIES: ReadonlySet<Command['type']> = new Set(['outcome', 'keyed-outcome']);
+
+/** True if the command can modify the state in some circumstances. Its result is then stored for retries. */
+export function mayChange(command: Command): boolean {
+  if (command.type === 'guarded') return mayChange(command.command);
+  if (command.type !== 'txn') return true;
+  return [...command.success, ...command.failure].some((operation) => operation.type !== 'get');
+}
+
+/** True if the command has a sequence number in a session. */
+function isNumbered(decoded: Decoded): boolean {
+  return decoded.type === 'plain' && 'origin' in decoded.command && decoded.command.origin.session > 0;
+}
+
+type Outcome = Extract<CommandResult, { type: 'outcome' }>['outcome'];
+
+function outcomeOf(outcome: Outcome): CommandResult {
+  return { type: 'outcome', outcome };
+}
+
+function outcomeFromStored(stored: CommandResult): CommandResult {
+  const fenced = stored.type === 'error' && stored.code === 'KVD_FENCED';
+  return outcomeOf(fenced ? { status: 'never' } : { status: 'applied', result: stored });
+}
+
+function tooManyResults(session: number): CommandResult {
+  return errorResult(
+    'KVD_OVERLOADED',
+    `session ${session} has too many results that its client has not acknowledged`,
+  );
+}
+
+function expired(session: number): CommandResult {
+  return errorResult(
+    'KVD_SESSION_EXPIRED',
+    `session ${session} is not open: it expired, was closed, or never existed`,
+  );
+}

@@ -1,0 +1,413 @@
+/**
+ * Client sessions, with the stored results that make retries safe (S8). The table is part of the replicated state and
+ * depends only on the log. It is held in memory, and flushes write what changed.
+ *
+ * On disk, results are stored in blocks of RESULTS_PER_BLOCK sequence numbers. Most results are discarded before a
+ * flush. A block is rewritten only when it gains a result, so it may still contain discarded ones; results below the
+ * session's lowest unanswered sequence number are ignored.
+ */
+import { crc32 } from 'node:zlib';
+import {
+  type ClusterMs,
+  type CommandResult,
+  decodeResult,
+  encodeAs,
+  encodeResult,
+  UsageByOwner,
+  MsgpackReader,
+  MsgpackWriter,
+  PRINCIPAL_BYTES_MAX,
+  record,
+  SESSION_IN_FLIGHT_MAX,
+  SESSION_TTL_MS,
+  type SessionId,
+  SESSIONS_MAX,
+  str,
+  type TxnOperationResult,
+  uint,
+  withReserve,
+} from '@kvd/protocol';
+import { damaged, decodeBody, decodeRecord, Hash64, seal, type StoreOp, unseal } from '@kvd/storage';
+import { blockOf, resultKey, resultsKey, sessionKey, sessionOf } from '../persistence/state-records.js';
+import { sortMap } from '../apply/table.js';
+import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
+
+const RESULTS_PER_BLOCK = 256;
+/** The limit on stored results across all sessions. Further commands are rejected as overloaded. */
+const RESULTS_MAX = 2_000_000;
+/**
+ * A session's activity is recorded at most once per this interval of cluster time, so that not every command modifies
+ * its record. Sessions live this much longer than SESSION_TTL_MS, so none expires early.
+ */
+export const ACTIVITY_GRAIN_MS = 10_000;
+
+export interface Session {
+  readonly id: SessionId;
+  /**
+   * The owner of the session (`Asker.owner`). Without a token, this is the author that the client claims, which may be
+   * empty.
+   */
+  readonly principal: string;
+  activeMs: ClusterMs;
+  /** Results with lower sequence numbers have been discarded. */
+  lowest: number;
+  readonly results: Map<number, CommandResult>;
+  /** Blocks with results that are not on disk yet. */
+  readonly dirtyBlocks: Set<number>;
+  /** Blocks that are on disk. */
+  readonly diskBlocks: Set<number>;
+  /** Results that are too large for a block, by sequence number. Each has its own record. */
+  readonly large: Map<number, { readonly bytes: number; onDisk: boolean }>;
+  /** Size of all large results. */
+  largeBytes: number;
+  onDisk: boolean;
+}
+
+/** The size limit for an encoded result in a block. Only transaction results can be larger. */
+const RESULT_BYTES_MAX = 2048;
+/** This many results fit within RESULT_BYTES_MAX if each is a number of at most 64 bits. */
+const FEW_RESULTS = 32;
+const NUMERIC_RESULT_TYPES: ReadonlySet<TxnOperationResult['type']> = new Set([
+  'put',
+  'added',
+  'deleted',
+  'appended',
+]);
+/** The limit on the total size of large results across all sessions. */
+const LARGE_RESULTS_BYTES_MAX = 64 * 1024 * 1024;
+
+const SESSION = record<Pick<Session, 'activeMs' | 'lowest' | 'principal'>>('session', {
+  activeMs: uint('activity'),
+  lowest: uint('lowest unanswered'),
+  principal: str('principal', PRINCIPAL_BYTES_MAX),
+});
+
+const writer = new MsgpackWriter();
+
+export class SessionTable {
+  /** The table's contribution to the content hash. */
+  readonly hash = new Hash64();
+  /** Ordered by recorded activity, so the first session expires first. */
+  private readonly sessions = new Map<SessionId, Session>();
+  private readonly dirty = new Set<Session>();
+  private readonly removed = new Map<SessionId, Session>();
+  /** Keys of large results that the next flush has to delete. */
+  private readonly largeKeysToDelete: Buffer[] = [];
+  private results = 0;
+  private largeBytes = 0;
+  private readonly sessionsOf = new UsageByOwner();
+  private readonly resultsOf = new UsageByOwner();
+
+  get size(): number {
+    return this.sessions.size;
+  }
+
+  /** Number of sessions that a flush has to write or delete. */
+  get dirtySize(): number {
+    return this.dirty.size + this.removed.size;
+  }
+
+  mayOpen(quotaOwner: QuotaOwner): boolean {
+    return isWithinSharedLimit(
+      quotaOwner,
+      this.sessionsOf.of(quotaOwner.owner),
+      this.sessions.size,
+      SESSIONS_MAX,
+    );
+  }
+
+  /** How many sessions the owner has open. */
+  countOf(owner: string): number {
+    return this.sessionsOf.of(owner);
+  }
+
+  /** Closes all sessions of an owner that no longer exists. */
+  endOf(owner: string): void {
+    if (this.sessionsOf.of(owner) === 0) return;
+    for (const session of this.sessions.values()) if (session.principal === owner) this.remove(session);
+  }
+
+  get(id: SessionId): Session | undefined {
+    return this.sessions.get(id);
+  }
+
+  open(id: SessionId, now: ClusterMs, principal = ''): void {
+    const session = newSession(id, now, 1, principal);
+    this.insert(session);
+    this.dirty.add(session);
+  }
+
+  /** Records that the session was active. */
+  touch(session: Session, now: ClusterMs): void {
+    if (now - session.activeMs < ACTIVITY_GRAIN_MS) return;
+    this.changeMeta(session, now, session.lowest);
+    this.sessions.delete(session.id);
+    this.sessions.set(session.id, session);
+  }
+
+  /** Discards the results below `lowest`. */
+  advance(session: Session, lowest: number): void {
+    const before = session.lowest;
+    if (lowest <= before) return;
+    this.changeMeta(session, session.activeMs, lowest);
+    if (lowest - before <= session.results.size) {
+      for (let sequence = before; sequence < lowest; sequence += 1) this.forget(session, sequence);
+    } else {
+      for (const sequence of session.results.keys()) if (sequence < lowest) this.forget(session, sequence);
+    }
+  }
+
+  /** True if there is capacity for one more result. */
+  hasRoom(session: Session, quotaOwner: QuotaOwner): boolean {
+    if (session.results.size >= SESSION_IN_FLIGHT_MAX) return false;
+    return isWithinSharedLimit(quotaOwner, this.resultsOf.of(session.principal), this.results, RESULTS_MAX);
+  }
+
+  /**
+   * True if there is capacity for a large result. A session may use as much space as remains free, so a client that
+   * does not acknowledge its results is rejected before others are. (Dynamic thresholds: Choudhury and Hahne, 1998)
+   */
+  hasRoomForLarge(session: Session): boolean {
+    return session.largeBytes < LARGE_RESULTS_BYTES_MAX - this.largeBytes;
+  }
+
+  store(session: Session, sequence: number, result: CommandResult): void {
+    const largeBytes = largeBytesOf(result);
+    if (largeBytes > 0) this.addLarge(session, sequence, largeBytes, false);
+    else session.dirtyBlocks.add(Math.floor(sequence / RESULTS_PER_BLOCK));
+    this.addResult(session, sequence, result);
+    this.dirty.add(session);
+  }
+
+  remove(session: Session): void {
+    for (const sequence of session.results.keys()) this.forget(session, sequence);
+    this.hash.subtract(metaHash(session));
+    this.sessions.delete(session.id);
+    this.sessionsOf.add(session.principal, -1);
+    this.dirty.delete(session);
+    if (session.onDisk) this.removed.set(session.id, session);
+  }
+
+  /** Removes sessions that were inactive for too long. */
+  expire(now: ClusterMs): void {
+    for (const session of this.sessions.values()) {
+      if (now - session.activeMs < SESSION_TTL_MS + ACTIVITY_GRAIN_MS) return;
+      this.remove(session);
+    }
+  }
+
+  /** Returns the changes since the last call, as operations on logical keys, sealed with `flush`. */
+  takeChanges(flush: number): StoreOp[] {
+    const ops: StoreOp[] = [];
+    for (const session of this.removed.values()) {
+      ops.push({ key: sessionKey(session.id), value: null });
+      for (const block of session.diskBlocks) ops.push({ key: resultsKey(session.id, block), value: null });
+    }
+    for (const key of this.largeKeysToDelete) ops.push({ key, value: null });
+    this.largeKeysToDelete.length = 0;
+    for (const session of this.dirty) sealSession(session, flush, ops);
+    this.removed.clear();
+    this.dirty.clear();
+    return ops;
+  }
+
+  /** Loads a session. All sessions must be loaded before results. @throws StoreError damaged */
+  loadSession(logical: Buffer, sealed: Buffer): void {
+    const { body } = unseal(logical, sealed);
+    const { activeMs, lowest, principal } = decodeRecord(logical, body, SESSION);
+    const id = sessionOf(logical);
+    if (this.sessions.has(id) || this.sessions.size >= withReserve(SESSIONS_MAX))
+      throw damaged(`session ${id} exists twice, or there are too many`);
+    const session = newSession(id, activeMs, lowest, principal);
+    session.onDisk = true;
+    this.insert(session);
+  }
+
+  /** Loads a block of results. @throws StoreError damaged */
+  loadResults(logical: Buffer, sealed: Buffer): void {
+    const { body } = unseal(logical, sealed);
+    const session = this.ownerOf(logical);
+    const block = blockOf(logical);
+    session.diskBlocks.add(block);
+    decodeBody(logical, body, (bytes) => {
+      const reader = new MsgpackReader(bytes);
+      const length = reader.readArrayHeader(2 * RESULTS_PER_BLOCK, 'results');
+      for (let i = 0; i < length; i += 2) {
+        const sequence = block * RESULTS_PER_BLOCK + reader.readUint('sequence', RESULTS_PER_BLOCK - 1);
+        const result = decodeResult(reader.readBin('result', RESULT_BYTES_MAX));
+        if (sequence < session.lowest) continue;
+        this.addResult(session, sequence, result);
+      }
+      reader.end('results');
+    });
+  }
+
+  /** Loads a result with a record of its own. @throws StoreError damaged */
+  loadResult(logical: Buffer, sealed: Buffer): void {
+    const { body } = unseal(logical, sealed);
+    const session = this.ownerOf(logical);
+    const sequence = blockOf(logical);
+    if (sequence < session.lowest || session.results.has(sequence))
+      throw damaged(`result ${sequence} of session ${session.id} exists twice, or should be forgotten`);
+    const result = decodeBody(logical, body, decodeResult);
+    this.addResult(session, sequence, result);
+    this.addLarge(session, sequence, body.length, true);
+  }
+
+  /** Must be called after the last record has been loaded. Sorts the sessions by expiry. */
+  loaded(): void {
+    sortMap(this.sessions, ([, a], [, b]) => a.activeMs - b.activeMs || a.id - b.id);
+  }
+
+  /** The session of a stored result. @throws StoreError damaged */
+  private ownerOf(logical: Buffer): Session {
+    const session = this.sessions.get(sessionOf(logical));
+    if (session !== undefined) return session;
+    throw damaged(`there are results of session ${sessionOf(logical)}, but no such session`);
+  }
+
+  private addResult(session: Session, sequence: number, result: CommandResult): void {
+    session.results.set(sequence, result);
+    this.results += 1;
+    this.resultsOf.add(session.principal, 1);
+    this.hash.add(resultHash(session.id, sequence, result));
+  }
+
+  private insert(session: Session): void {
+    this.sessions.set(session.id, session);
+    this.sessionsOf.add(session.principal, 1);
+    this.hash.add(metaHash(session));
+  }
+
+  private changeMeta(session: Session, activeMs: ClusterMs, lowest: number): void {
+    this.hash.subtract(metaHash(session));
+    session.activeMs = activeMs;
+    session.lowest = lowest;
+    this.hash.add(metaHash(session));
+    this.dirty.add(session);
+  }
+
+  private addLarge(session: Session, sequence: number, bytes: number, onDisk: boolean): void {
+    session.large.set(sequence, { bytes, onDisk });
+    session.largeBytes += bytes;
+    this.largeBytes += bytes;
+  }
+
+  private forgetLarge(session: Session, sequence: number): void {
+    const large = session.large.get(sequence);
+    if (large === undefined) return;
+    session.large.delete(sequence);
+    session.largeBytes -= large.bytes;
+    this.largeBytes -= large.bytes;
+    if (large.onDisk) this.largeKeysToDelete.push(resultKey(session.id, sequence));
+  }
+
+  private forget(session: Session, sequence: number): void {
+    const result = session.results.get(sequence);
+    if (result === undefined) return;
+    session.results.delete(sequence);
+    this.forgetLarge(session, sequence);
+    this.results -= 1;
+    this.resultsOf.add(session.principal, -1);
+    this.hash.subtract(resultHash(session.id, sequence, result));
+  }
+}
+
+function newSession(id: SessionId, activeMs: ClusterMs, lowest: number, principal: string): Session {
+  return {
+    id,
+    principal,
+    activeMs,
+    lowest,
+    results: new Map(),
+    dirtyBlocks: new Set(),
+    diskBlocks: new Set(),
+    large: new Map(),
+    largeBytes: 0,
+    onDisk: false,
+  };
+}
+
+/** Returns the size of a large result, or 0 for any other. Only transaction results can be large. */
+export function largeBytesOf(result: CommandResult): number {
+  if (result.type !== 'txn' || isSmall(result)) return 0;
+  const bytes = encodeResult(result).length;
+  return bytes > RESULT_BYTES_MAX ? bytes : 0;
+}
+
+/**
+ * True if the result types alone show that the results are small. Encoding them would take longer than most commands
+ * do.
+ */
+function isSmall({ results }: Extract<CommandResult, { type: 'txn' }>): boolean {
+  return results.length <= FEW_RESULTS && results.every(({ type }) => NUMERIC_RESULT_TYPES.has(type));
+}
+
+function sealSession(session: Session, flush: number, ops: StoreOp[]): void {
+  const key = sessionKey(session.id);
+  ops.push({ key, value: seal(key, flush, encodeAs(SESSION, session)) });
+  session.onDisk = true;
+  const firstBlock = Math.floor(session.lowest / RESULTS_PER_BLOCK);
+  for (const block of session.diskBlocks) {
+    if (block >= firstBlock) continue;
+    ops.push({ key: resultsKey(session.id, block), value: null });
+    session.diskBlocks.delete(block);
+  }
+  for (const block of session.dirtyBlocks) {
+    if (block < firstBlock) continue;
+    const blockKey = resultsKey(session.id, block);
+    ops.push({ key: blockKey, value: seal(blockKey, flush, encodeBlock(session, block)) });
+    session.diskBlocks.add(block);
+  }
+  session.dirtyBlocks.clear();
+  for (const [sequence, large] of session.large) {
+    const result = session.results.get(sequence);
+    if (large.onDisk || result === undefined) continue;
+    const largeKey = resultKey(session.id, sequence);
+    ops.push({ key: largeKey, value: seal(largeKey, flush, encodeResult(result)) });
+    large.onDisk = true;
+  }
+}
+
+function encodeBlock(session: Session, block: number): Uint8Array {
+  const first = block * RESULTS_PER_BLOCK;
+  const found: [number, CommandResult][] = [];
+  for (let i = 0; i < RESULTS_PER_BLOCK; i += 1) {
+    const result = session.results.get(first + i);
+    if (result !== undefined && !session.large.has(first + i)) found.push([i, result]);
+  }
+  writer.begin();
+  writer.array(2 * found.length);
+  for (const [i, result] of found) {
+    writer.uint(i);
+    writer.bin(encodeResult(result));
+  }
+  return writer.finish();
+}
+
+// Reused, because these functions run several times for every command.
+const scratch = new Hash64();
+
+function metaHash(session: Session): Hash64 {
+  scratch.a = 1;
+  scratch.b = 1;
+  scratch.mix(session.id);
+  scratch.mix(session.activeMs);
+  scratch.mix(session.lowest);
+  scratch.mix(session.principal === '' ? 0 : crc32(session.principal));
+  return scratch;
+}
+
+function resultHash(session: SessionId, sequence: number, result: CommandResult): Hash64 {
+  scratch.a = 2;
+  scratch.b = 2;
+  scratch.mix(session);
+  scratch.mix(sequence);
+  if (result.type === 'put') scratch.mix(result.revision);
+  else if (result.type === 'txn' && result.results.length === 1 && result.results[0]?.type === 'appended') {
+    // Fast path for a journal append, which may be as frequent as a put.
+    scratch.mix(result.revision);
+    scratch.mix(result.results[0].index);
+  } else scratch.mix(crc32(encodeResult(result)) + 2 ** 52);
+  return scratch;
+}

@@ -1,0 +1,144 @@
+/**
+ * The snapshot installer. It writes a snapshot to disk alongside the current state, under a new generation, and
+ * verifies each record and the whole state. KvState then switches to it in one final step (S10).
+ */
+import type { Slot } from '@kvd/paxos';
+import type { Done, SnapshotInstaller } from '@kvd/replica';
+import {
+  asStoreError,
+  closing,
+  damaged,
+  failureOf,
+  nextPairs,
+  type OrderedStore,
+  run,
+  type Steps,
+  type StoreOp,
+  wait,
+} from '@kvd/storage';
+import { StateRecords, type Tables } from '../persistence/state-loader.js';
+import { generationRanges, type StateHead, stateKey } from '../persistence/state-records.js';
+import { type SnapshotItem, decodeChunk } from './snapshot.js';
+
+/** What the installer needs from its owner. `commit` makes the generation the current state. */
+export interface InstallTarget {
+  readonly store: OrderedStore;
+  commit(head: StateHead, tables: Tables, done: Done<void>): void;
+}
+
+export class StateInstaller implements SnapshotInstaller {
+  private readonly records = new StateRecords();
+  private head: StateHead | null = null;
+  private count = 0;
+  private through = false;
+  private failure: Error | null = null;
+  private ended = false;
+  private writing = false;
+
+  constructor(
+    private readonly target: InstallTarget,
+    private readonly generation: number,
+  ) {}
+
+  write(chunk: Uint8Array, done: Done<void>): void {
+    const { store } = this.target;
+    const ops: StoreOp[] = [];
+    try {
+      if (this.ended) throw damaged('the installation has ended');
+      if (this.failure === null) for (const item of decodeChunk(chunk)) this.take(item, ops);
+    } catch (error) {
+      this.failure = asStoreError(error);
+    }
+    if (this.failure !== null || ops.length === 0) {
+      store.defer(() => done(this.failure, undefined));
+      return;
+    }
+    this.writing = true;
+    store.batch(ops, (error) => {
+      this.writing = false;
+      this.failure ??= error;
+      if (this.ended) this.discard();
+      done(error, undefined);
+    });
+  }
+
+  finish(slot: Slot, done: Done<void>): void {
+    run(this.target.store, this.commit(slot), done);
+  }
+
+  private *commit(slot: Slot): Steps {
+    const { head, records, generation } = this;
+    try {
+      if (this.failure !== null) throw this.failure;
+      if (this.ended) throw damaged('the installation has ended');
+      if (head === null || !this.through) throw damaged('the snapshot is cut short');
+      if (head.appliedThrough !== slot)
+        throw damaged(`the snapshot is of slot ${head.appliedThrough}, not ${slot}`);
+      records.check(head);
+      records.finish();
+    } catch (error) {
+      this.abort();
+      throw error;
+    }
+    this.ended = true;
+    const failure = yield* failureOf((done) => this.target.commit({ ...head, generation }, records, done));
+    if (failure === null) return;
+    this.discard();
+    throw failure;
+  }
+
+  abort(): void {
+    if (this.ended) return;
+    this.ended = true;
+    // An in-flight write would add records after the removal, so its callback removes them instead.
+    if (!this.writing) this.discard();
+  }
+
+  private discard(): void {
+    discardGenerations(this.target.store, this.generation, this.generation);
+  }
+
+  private take(item: SnapshotItem, ops: StoreOp[]): void {
+    if (this.through) throw damaged('the snapshot goes on after its end');
+    if ((this.head === null) !== (item.type === 'head'))
+      throw damaged('the head of the snapshot is missing or repeated');
+    switch (item.type) {
+      case 'head':
+        this.head = item.head;
+        return;
+      case 'record':
+        this.records.add(item.key, item.record);
+        this.count += 1;
+        ops.push({ key: stateKey(this.generation, item.key), value: item.record });
+        return;
+      case 'end':
+        if (item.records !== this.count)
+          throw damaged(`${item.records} records were sent, ${this.count} arrived`);
+        this.through = true;
+        return;
+    }
+  }
+}
+
+/** Number of records deleted at a time. */
+const PAGE_RECORDS = 512;
+
+/**
+ * Deletes generations in the background: those replaced by an install, and those of aborted installs. If that fails, it
+ * is retried the next time the state is opened.
+ */
+export function discardGenerations(store: OrderedStore, from: number, through: number): void {
+  if (through < from) return;
+  const reader = store.range(...generationRanges(from, through));
+  function* deleteAll(): Steps {
+    for (;;) {
+      const pairs = yield* nextPairs(reader, PAGE_RECORDS);
+      if (pairs.length === 0) return;
+      const ops = pairs.map(([key, record]) => ({ key, value: null, freed: record.length }));
+      yield* wait((done) => store.batch(ops, done));
+    }
+  }
+  run(store, closing([reader], deleteAll()), (error) => {
+    if (error === null) store.sweep();
+  });
+}

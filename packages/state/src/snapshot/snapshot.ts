@@ -1,0 +1,225 @@
+/**
+ * Snapshots: the state after a slot, as a stream of chunks (S10). StateInstaller writes it to another disk. The stream
+ * format is:
+ *
+ *     1 | length (4) | head                                          first
+ *     2 | key length (2) | record length (4) | key | record          each record, by logical key, out-of-line values last
+ *     3 | number of records (8)                                      last
+ *
+ * A chunk contains only complete items. Records are in their on-disk form, with their checksums, and the head holds the
+ * content hash of the whole state.
+ *
+ * A snapshot of only the **present** state is used for backups. It has no history, and all values are inline in their
+ * records.
+ */
+import type { ConfigurationAt, Slot } from '@kvd/paxos';
+import { decodeAs, encodeAs, PAGE_BYTES_MAX } from '@kvd/protocol';
+import type { Done, SnapshotReader } from '@kvd/replica';
+import {
+  asBuffer,
+  damaged,
+  type KeyRange,
+  later,
+  nextPairs,
+  type OrderedStore,
+  type Pair,
+  type RangeReader,
+  readU53,
+  run,
+  type Steps,
+  U53_BYTES,
+  writeU53,
+} from '@kvd/storage';
+import { inlineRecord, isStub, type KvRecord, sizeOf } from '../kv/kv-record.js';
+import { consistentRange, StateRecords } from '../persistence/state-loader.js';
+import {
+  KIND_KEY,
+  PREFIX_BYTES,
+  presentRange,
+  type StateHead,
+  stateHeadCodec,
+} from '../persistence/state-records.js';
+import { loadValues } from '../persistence/out-of-line-values.js';
+
+const HEAD = 1;
+const RECORD = 2;
+const END = 3;
+const RECORD_HEADER_BYTES = 7;
+const READ_AHEAD_PAIRS = 2048;
+
+export type SnapshotItem =
+  | { readonly type: 'head'; readonly head: StateHead }
+  | { readonly type: 'record'; readonly key: Buffer; readonly record: Buffer }
+  | { readonly type: 'end'; readonly records: number };
+
+/** What a snapshot contains. */
+export type SnapshotExtent = 'all' | 'present';
+
+/**
+ * Reads the state as it is on disk now; later flushes do not affect it. It verifies every record, and verifies the
+ * whole state before it sends the end marker. A replica with a corrupt state therefore detects the corruption itself,
+ * and can be rebuilt from other replicas.
+ */
+export class StateSnapshot implements SnapshotReader {
+  readonly slot: Slot;
+  readonly configurations: readonly ConfigurationAt[];
+
+  private readonly reader: RangeReader;
+  readonly head: StateHead;
+  private pending: readonly Pair[] = [];
+  private position = 0;
+  private readonly records = new StateRecords();
+  private count = 0;
+  private stage: 'head' | 'records' | 'through' = 'head';
+
+  constructor(
+    readonly store: OrderedStore,
+    private readonly extent: SnapshotExtent,
+  ) {
+    const present = ({ generation }: StateHead): KeyRange[] => [presentRange(generation)];
+    const { head, reader } = consistentRange(store, extent === 'present' ? present : undefined);
+
+    this.head = head;
+    this.reader = reader;
+    this.slot = head.appliedThrough;
+    this.configurations = head.configurations;
+  }
+
+  next(bytesMax: number, done: Done<Uint8Array | null>): void {
+    run(this.store, this.chunk(Math.min(bytesMax, PAGE_BYTES_MAX)), (error, chunk) => {
+      if (error !== null) this.close();
+      done(error, chunk);
+    });
+  }
+
+  close(): void {
+    this.stage = 'through';
+    this.reader.close();
+  }
+
+  private *chunk(bytesMax: number): Steps<Buffer | null> {
+    if (this.stage === 'through') return null;
+    const parts = this.stage === 'head' ? [encodeHead(this.head)] : [];
+    this.stage = 'records';
+    let size = 0;
+    do {
+      const taken: Pair[] = [];
+      for (; this.position < this.pending.length && size < bytesMax; this.position += 1) {
+        const [diskKey, record] = this.pending[this.position] as Pair;
+        const logical = diskKey.subarray(PREFIX_BYTES);
+        this.records.add(logical, record);
+        size +=
+          RECORD_HEADER_BYTES +
+          logical.length +
+          (this.lacksValue(logical, record) ? sizeOf(record) : record.length);
+        taken.push([logical, record]);
+      }
+      this.count += taken.length;
+      parts.push(encodeRecords(yield* this.withValues(taken)));
+      if (size >= bytesMax) {
+        yield* later(this.store);
+        return Buffer.concat(parts);
+      }
+      this.pending = yield* nextPairs(this.reader, READ_AHEAD_PAIRS);
+      this.position = 0;
+    } while (this.pending.length > 0);
+    if (this.extent === 'all') this.records.check(this.head);
+    else this.records.checkPresent(this.head);
+    this.close();
+    return Buffer.concat([...parts, encodeEnd(this.count)]);
+  }
+
+  /** A snapshot of the present state has all values inline in their records. */
+  private lacksValue(logical: Buffer, record: Buffer): boolean {
+    return this.extent === 'present' && logical[0] === KIND_KEY && isStub(record);
+  }
+
+  private *withValues(taken: readonly Pair[]): Steps<readonly Pair[]> {
+    const lacking = taken.filter((pair) => this.lacksValue(...pair));
+    if (lacking.length === 0) return taken;
+    const stubs = lacking.map(([logical, record]) => [logical.subarray(1), record] as const);
+    const whole = (yield* loadValues(this.reader, this.head.generation, stubs)).values();
+    return taken.map((pair) =>
+      this.lacksValue(...pair) ? [pair[0], inlineRecord(whole.next().value as KvRecord)] : pair,
+    );
+  }
+}
+
+/** The items of a chunk. @throws StoreError damaged, or KvdError if the head cannot be read */
+export function decodeChunk(chunk: Uint8Array): SnapshotItem[] {
+  const bytes = asBuffer(chunk);
+  const items: SnapshotItem[] = [];
+  let at = 0;
+  const take = (length: number): Buffer => {
+    if (at + length > bytes.length) throw damaged('a snapshot chunk is cut short');
+    at += length;
+    return bytes.subarray(at - length, at);
+  };
+  while (at < bytes.length) {
+    switch (take(1).readUInt8(0)) {
+      case HEAD: {
+        items.push({
+          type: 'head',
+          head: decodeAs(stateHeadCodec, take(take(4).readUInt32BE()), 'snapshot head'),
+        });
+        break;
+      }
+      case RECORD: {
+        const keyLength = take(2).readUInt16BE();
+        const recordLength = take(4).readUInt32BE();
+        items.push({ type: 'record', key: take(keyLength), record: take(recordLength) });
+        break;
+      }
+      case END:
+        items.push({ type: 'end', records: readU53(take(U53_BYTES), 0) });
+        break;
+      default:
+        throw damaged('a snapshot chunk has an item of an unknown type');
+    }
+  }
+  return items;
+}
+
+/** The bytes of an item, for decodeChunk. */
+export function encodeItem(item: SnapshotItem): Buffer {
+  switch (item.type) {
+    case 'head':
+      return encodeHead(item.head);
+    case 'record':
+      return encodeRecords([[item.key, item.record]]);
+    case 'end':
+      return encodeEnd(item.records);
+  }
+}
+
+function encodeHead(head: StateHead): Buffer {
+  const body = encodeAs(stateHeadCodec, head);
+  const bytes = Buffer.alloc(5);
+  bytes.writeUInt8(HEAD, 0);
+  bytes.writeUInt32BE(body.length, 1);
+  return Buffer.concat([bytes, body]);
+}
+
+/** Encodes records under their logical keys. */
+function encodeRecords(records: readonly Pair[]): Buffer {
+  let size = 0;
+  for (const [logical, record] of records) size += RECORD_HEADER_BYTES + logical.length + record.length;
+  const bytes = Buffer.allocUnsafe(size);
+  let at = 0;
+  for (const [logical, record] of records) {
+    bytes.writeUInt8(RECORD, at);
+    bytes.writeUInt16BE(logical.length, at + 1);
+    bytes.writeUInt32BE(record.length, at + 3);
+    at += RECORD_HEADER_BYTES;
+    at += logical.copy(bytes, at);
+    at += record.copy(bytes, at);
+  }
+  return bytes;
+}
+
+function encodeEnd(records: number): Buffer {
+  const bytes = Buffer.alloc(1 + U53_BYTES);
+  bytes.writeUInt8(END, 0);
+  writeU53(bytes, records, 1);
+  return bytes;
+}

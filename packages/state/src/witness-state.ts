@@ -1,0 +1,248 @@
+/**
+ * The state machine of a witness, which votes but stores no state (MEMBERSHIP, "Witnesses"). Applying a slot only
+ * counts it.
+ *
+ * It must never report more progress than its log has. A replica whose state is ahead of its log removes the entries in
+ * between, and a witness could remove entries that no other replica has.
+ */
+import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
+import {
+  type CommandResult,
+  KvdError,
+  type LeaseId,
+  type RevisionAt,
+  type RevisionAtRequest,
+} from '@kvd/protocol';
+import {
+  decodeBatch,
+  type Done,
+  type ClockReading,
+  NO_LEADER,
+  type DueQueueWork,
+  type Rights,
+  type SnapshotInstaller,
+  type SnapshotReader,
+  type StateMachine,
+  type TakenRevision,
+} from '@kvd/replica';
+import { damaged, type DurableMark, StoreError } from '@kvd/storage';
+import { errorResult } from './apply/batches.js';
+import { addConfiguration, trimConfigurations } from './apply/configurations.js';
+
+/** What a witness needs from its log. */
+interface WitnessLog {
+  readonly durable: DurableMark;
+  /** Calls `task` later, but never after the process died. */
+  defer(task: () => void): void;
+}
+
+const NO_STATE = 'a witness keeps no state';
+const NO_RESULT = errorResult('KVD_UNAVAILABLE', NO_STATE);
+
+export class WitnessState implements StateMachine {
+  readonly revision = 0;
+  readonly clusterMs = 0;
+  readonly leader = NO_LEADER;
+  readonly stateHash = '';
+  readonly dirtyKeys = 0;
+  /** A witness has no permission data, so the daemon queries the leader. */
+  readonly rights: Rights = {
+    enabled: false,
+    version: 0,
+    changes: 0,
+    rateOf: () => 0,
+    rateBytesOf: () => 0,
+    nameOf: () => '',
+    nextEndMs: null,
+    takeNews: () => [],
+  };
+  readonly hasLeases = false;
+  readonly dirtyBytes = 0;
+  readonly compactRevision = 0;
+  readonly retention = { keepRevisions: 0, keepMs: 0 };
+  readonly marks = { others: [], programs: [] };
+  appliedThrough: Slot;
+  /** Configurations that were applied and may not be on disk yet. */
+  private recent: ConfigurationAt[] = [];
+  /** The number of reloads. An install that began before the last reload is invalid. */
+  private life = 0;
+
+  constructor(private readonly log: WitnessLog) {
+    this.appliedThrough = log.durable.chosenThrough;
+  }
+
+  /** A witness has nothing to flush. A slot is durable when the log has it on disk. */
+  get durableThrough(): Slot {
+    return Math.min(this.appliedThrough, this.log.durable.chosenThrough);
+  }
+
+  /** The configurations in the log, and those applied since its last write. */
+  get configurations(): readonly ConfigurationAt[] {
+    const { appliedThrough } = this;
+    let list = this.log.durable.configurations.filter(({ slot }) => slot <= appliedThrough);
+    const known = list.at(-1)?.slot ?? 0;
+    for (const { slot, configuration } of this.recent)
+      if (slot > known) list = [...addConfiguration(list, slot, configuration)];
+    return trimConfigurations(list, appliedThrough);
+  }
+
+  prepare(): boolean {
+    return true;
+  }
+
+  readsRanges(): boolean {
+    return false;
+  }
+
+  foresee(_command: Uint8Array, done: (refusal: null) => void): void {
+    done(null);
+  }
+
+  apply(slot: Slot, value: Value): readonly CommandResult[] {
+    if (slot !== this.appliedThrough + 1)
+      throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
+    this.appliedThrough = slot;
+    if (value.type === 'configuration') {
+      const { chosenThrough } = this.log.durable;
+      const { configuration } = value;
+      this.recent = this.recent.filter((earlier) => earlier.slot > chosenThrough);
+      this.recent.push({ slot, configuration });
+    }
+    return value.type === 'batch' ? resultsOf(value.bytes) : [];
+  }
+
+  takeRevisions(): readonly TakenRevision[] {
+    return [];
+  }
+
+  watchRevisions(): void {}
+
+  compactRevisionOf(): 0 {
+    return 0;
+  }
+
+  dueLeases(): readonly LeaseId[] {
+    return [];
+  }
+
+  readonly get: StateMachine['get'] = refuse;
+  readonly jobs: StateMachine['jobs'] = refuse;
+  readonly auth: StateMachine['auth'] = refuse;
+  readonly leases: StateMachine['leases'] = refuse;
+  readonly journals: StateMachine['journals'] = refuse;
+
+  private readonly refuseLater = <T>(_request: unknown, done: Done<T>): void => {
+    this.log.defer(() => done(refusal(), undefined as T));
+  };
+
+  readonly getAt: StateMachine['getAt'] = this.refuseLater;
+  readonly scan: StateMachine['scan'] = this.refuseLater;
+  readonly history: StateMachine['history'] = this.refuseLater;
+  readonly historyBack: StateMachine['historyBack'] = this.refuseLater;
+  readonly journal: StateMachine['journal'] = this.refuseLater;
+
+  takeJobNews(): null {
+    return null;
+  }
+
+  presenceOf(): 'absent' {
+    return 'absent';
+  }
+
+  queuesToTend(): DueQueueWork {
+    return { queues: [], schedules: [] };
+  }
+
+  revisionAt(request: RevisionAtRequest, _now: ClockReading, done: Done<RevisionAt>): void {
+    this.refuseLater(request, done);
+  }
+
+  /** A witness serves no reads from its state, so there is nothing to deny. */
+  refusalOf(): null {
+    return null;
+  }
+
+  surplusOfJournals(): readonly [] {
+    return [];
+  }
+
+  freeze(): Slot {
+    return this.appliedThrough;
+  }
+
+  /** Writes nothing: the replica calls this only when the log has everything on disk. */
+  writeFrozen(done: Done<void>): void {
+    this.log.defer(() => done(null, undefined));
+  }
+
+  openSnapshot(done: Done<SnapshotReader>): void {
+    this.refuseLater(null, done);
+  }
+
+  createInstaller(): SnapshotInstaller {
+    return new SkipInstaller(this.log, this.life, (slot, life) => this.skipTo(slot, life));
+  }
+
+  reload(done: Done<void>): void {
+    this.log.defer(() => {
+      this.life += 1;
+      this.recent = [];
+      this.appliedThrough = this.log.durable.chosenThrough;
+      done(null, undefined);
+    });
+  }
+
+  close(done: Done<void>): void {
+    this.log.defer(() => done(null, undefined));
+  }
+
+  private skipTo(slot: Slot, life: number): Error | null {
+    if (life !== this.life) return new StoreError('closed', 'the state was reloaded during the installation');
+    this.recent = [];
+    this.appliedThrough = slot;
+    return null;
+  }
+}
+
+/** Accepts a snapshot that consists only of its head, and skips all slots up to and including the snapshot's. (W2) */
+class SkipInstaller implements SnapshotInstaller {
+  private failure: Error | null = null;
+
+  constructor(
+    private readonly log: WitnessLog,
+    private readonly life: number,
+    private readonly skipTo: (slot: Slot, life: number) => Error | null,
+  ) {}
+
+  write(records: Uint8Array, done: Done<void>): void {
+    if (records.length > 0) this.failure ??= damaged('a snapshot for a witness has no records');
+    const { failure } = this;
+    this.log.defer(() => done(failure, undefined));
+  }
+
+  finish(slot: Slot, done: Done<void>): void {
+    this.log.defer(() => done(this.failure ?? this.skipTo(slot, this.life), undefined));
+  }
+
+  abort(): void {
+    this.failure ??= damaged('the installation has ended');
+  }
+}
+
+/** One result per command, as apply() must return. No client requests them from a witness. */
+function resultsOf(bytes: Uint8Array): readonly CommandResult[] {
+  try {
+    return decodeBatch(bytes).commands.map(() => NO_RESULT);
+  } catch (error) {
+    if (error instanceof KvdError) return [];
+    throw error;
+  }
+}
+
+function refusal(): KvdError {
+  return new KvdError('KVD_UNAVAILABLE', NO_STATE);
+}
+
+function refuse(): never {
+  throw refusal();
+}

@@ -1,0 +1,31 @@
+/** Test helpers: empty state stores, in memory and on disk, and a shorthand for running one command. */
+import type { Command, CommandResult } from '@kvd/protocol';
+import type { Test } from 'tap';
+import { LevelStore, MemoryContent, MemoryStore, type OrderedStore } from '@kvd/storage';
+import { levelOptions } from '@kvd/directory';
+import type { KvState } from '../src/kv-state.js';
+import { formatStateOps } from '../src/persistence/state-loader.js';
+import { call, run, scratch } from './helpers.js';
+
+export const KINDS = ['a memory store', 'LevelDB'] as const;
+
+export async function freshStore(t: Test, kind: (typeof KINDS)[number]): Promise<OrderedStore> {
+  if (kind === 'a memory store') return freshMemoryStore();
+  const store = await LevelStore.open(scratch(t), { ...levelOptions('state'), createIfMissing: true });
+  t.teardown(() => call<void>((done) => store.close(done)));
+  await call<void>((done) => store.batch(formatStateOps(), done));
+  return store;
+}
+
+export async function freshMemoryStore(): Promise<MemoryStore> {
+  const store = new MemoryStore(new MemoryContent());
+  await call<void>((done) => store.batch(formatStateOps(), done));
+  return store;
+}
+
+/** Runs one command in a slot of its own. */
+export async function one(state: KvState, command: Command, clusterMs = 0): Promise<CommandResult> {
+  const [result] = await run(state, [command], clusterMs);
+  if (result === undefined) throw new Error('no result');
+  return result;
+}

@@ -1,0 +1,81 @@
+/**
+ * The hash of all keys can be recomputed for any past revision, and is equal in all states that applied the same
+ * commands.
+ */
+import type { Command } from '@kvd/protocol';
+import { test } from 'tap';
+import type { KeysHash } from '../../src/kv/keys-hash.js';
+import { KvState } from '../../src/kv-state.js';
+import { openDirectory } from '@kvd/directory';
+import { freshState } from '../../src/persistence/state-loader.js';
+import type { StateStore } from '../../src/persistence/state-store.js';
+import { call, del, delRange, flush, kept, put, randomFrom, run, scratch } from '../helpers.js';
+
+const hashOf = (state: KvState, revision: number | null, isWanted = () => true): Promise<KeysHash> =>
+  call((done) => state.hashKeys({ revision, isWanted }, done));
+
+test('the hash at a revision is the same when it is current, later on, and in another state', async (t) => {
+  const seed = Math.floor(Math.random() * 1e6);
+  t.comment(`seed ${seed}`);
+  const random = randomFrom(seed);
+  const int = (below: number): number => Math.floor(random() * below);
+  const states: KvState[] = [];
+  for (const spanRevisions of [50, 1_000]) {
+    const opened = await openDirectory(scratch(t), { replicaId: 1, founding: '1=127.0.0.1:1' });
+    t.teardown(() => opened.close());
+    const { store } = kept(opened.state) as unknown as { readonly store: StateStore };
+    const options = { cacheBytes: 0, apartBytes: 8, spanRevisions, versions: 'spans' } as const;
+    states.push(new KvState(store, freshState(), { ...options, togetherKeys: 12 }));
+  }
+  const [one, other] = states as [KvState, KvState];
+  const key = (): string => `${['a', 'b', 'é', 'ж'][int(4)]}${int(40)}`;
+  const command = (): Command => {
+    if (random() < 0.02) return delRange(key(), '');
+    return random() < 0.2 ? del(key()) : put(key(), 'x'.repeat(int(12)));
+  };
+
+  const known = new Map([[0, (await hashOf(one, null)).hash]]);
+  for (let slot = 0; slot < 150; slot += 1) {
+    const commands = [command()];
+    await run(one, commands);
+    await run(other, commands);
+    if (random() < 0.2) await flush(one);
+    if (random() < 0.1) await flush(other);
+    known.set(one.revision, (await hashOf(one, null)).hash);
+  }
+  t.ok(new Set(known.values()).size > 100, 'it changes with the keys');
+  /** Flushes first, because data that is not yet on disk would be lost. */
+  const reload = async (state: KvState): Promise<void> => {
+    await flush(state);
+    await call<void>((done) => state.reload(done));
+  };
+  for (const isReloaded of [false, true])
+    for (const state of states) {
+      if (isReloaded) await reload(state);
+      const found = new Map<number, string>();
+      for (const revision of known.keys()) found.set(revision, (await hashOf(state, revision)).hash);
+      t.strictSame(found, known, isReloaded ? 'from the disk' : 'as it was noted');
+    }
+
+  await run(other, [put('a1', 'one')]);
+  await run(one, [put('a1', 'two')]);
+  t.equal(one.revision, other.revision);
+  t.not((await hashOf(one, null)).hash, (await hashOf(other, null)).hash, 'it shows another value');
+  await t.rejects(hashOf(one, one.revision + 1), { code: 'KVD_FUTURE_REVISION' });
+
+  for (let part = 0; part < 13; part += 1)
+    await run(
+      one,
+      Array.from({ length: 4_000 }, (_, i) => put(`many/${part}/${i}`, '')),
+    );
+  const { hash, revision } = await hashOf(one, null);
+  await run(one, [put('many/7/7', 'x'), del('many/8/8'), put('a1', 'three')]);
+  await reload(one);
+  let pages = 0;
+  t.equal((await hashOf(one, revision, () => (pages += 1) > 0)).hash, hash);
+  t.ok(pages > 1, `${pages} pages`);
+  await t.rejects(
+    hashOf(one, 1, () => false),
+    { code: 'KVD_TIMEOUT' },
+  );
+});

@@ -1,0 +1,407 @@
+/**
+ * Journal sequence numbers: no number is assigned twice, whatever happens to the entries, the replica or the cluster.
+ */
+import {
+  encodeCommand,
+  encodeResponse,
+  type JournalPage,
+  journalPrefix,
+  JOURNALS_MAX,
+  type TxnOperation,
+} from '@kvd/protocol';
+import type { SnapshotReader } from '@kvd/replica';
+import {
+  lastAllocatedBy,
+  JournalTable,
+  type JournalTimeMark,
+  withTimeMark,
+  MARKS_MAX,
+  SequenceAllocator,
+  RESTORE_STEP,
+} from '../../src/journal/journal-table.js';
+import { BackupWriter, restoreBackup } from '@kvd/recovery';
+import { openDirectory } from '@kvd/directory';
+import { createMemoryState } from '../../src/memory-state.js';
+import type { KvState } from '../../src/kv-state.js';
+import type { StateSnapshot } from '../../src/snapshot/snapshot.js';
+import {
+  apply,
+  bytes,
+  call,
+  del,
+  delRange,
+  flush,
+  install,
+  kept,
+  put,
+  readSnapshot,
+  run,
+  scanAll,
+  scratch,
+  text,
+} from '../helpers.js';
+import t, { type Test } from 'tap';
+
+const A = journalPrefix('a');
+const B = journalPrefix('b');
+const CLUSTER = 'cd'.repeat(16);
+const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
+const OWNER = { owner: '' };
+const MEMBER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), address: '127.0.0.1:1' } as const;
+
+/** Returns a copy of the table as another process would load it. */
+function again(table: JournalTable): JournalTable {
+  const other = new JournalTable();
+  for (const { key, value } of table.takeChanges(1)) if (value !== null) other.load(key, value);
+  return other;
+}
+
+async function founded(level = 5): Promise<KvState> {
+  const state = createMemoryState();
+  await raise(state, 0, level);
+  return state;
+}
+
+async function raise(state: KvState, replaces: number, level: number): Promise<void> {
+  const configuration = { clusterId: CLUSTER, alpha: 1, replaces, members: [MEMBER], acceptQuorum: 0, level };
+  await apply(state, { type: 'configuration', configuration });
+}
+
+const keep = (journal: string, keepEntries = 0, keepMs = 0) =>
+  ({ type: 'keep-journal', origin: NO_ORIGIN, journal, keepEntries, keepMs }) as const;
+
+const append = (journal: string, value: string): TxnOperation => ({
+  type: 'append',
+  journal,
+  value: bytes(value),
+});
+
+/** Returns the sequence numbers that a transaction of these operations assigns. */
+async function numbersOf(state: KvState, ...success: readonly TxnOperation[]): Promise<readonly number[]> {
+  const [result] = await run(state, [{ type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] }]);
+  if (result?.type !== 'txn') throw new Error(`it was refused: ${JSON.stringify(result)}`);
+  return result.results.flatMap((each) => (each.type === 'appended' ? [each.index] : []));
+}
+
+function journalsOf(state: KvState, after = '') {
+  return state.journals({ type: 'journals', timeoutMs: 1, consistency: 'stale', after }).journals;
+}
+
+function pageOf(state: KvState, from = 0, limit = 0): Promise<JournalPage> {
+  const asked = { type: 'journal', timeoutMs: 1, consistency: 'stale', journal: 'a', from, limit } as const;
+  return call<JournalPage>((done) => state.journal(asked, done));
+}
+
+const shown = ({ entries }: JournalPage) => entries.map(({ index, value }) => `${index} ${text(value)}`);
+
+t.test('a reloaded table continues with the same numbers and the same hash', async (t) => {
+  const table = new JournalTable();
+  table.enter(CLUSTER, 1);
+  t.equal(table.hash.toString(), '0'.repeat(16), 'an empty one leaves the hash of the state as it is');
+  t.same(table.takeChanges(1), [], 'and writes nothing');
+  table.give(A, 7, OWNER, 0);
+  table.give(B, 1, { owner: 'me' }, 0);
+  table.keep(B, { keepEntries: 5, keepMs: 1000 }, OWNER, 50);
+  const other = again(table);
+  t.equal(other.hash.toString(), table.hash.toString());
+  other.enter(CLUSTER, 1);
+  t.same([other.lastOf(A), other.lastOf(B), other.lastOf(journalPrefix('new'))], [7, 1, 0]);
+  t.same(other.retentionOf(B), { keepEntries: 5, keepMs: 1000 });
+});
+
+t.test(
+  'a restored cluster starts above all numbers that the old one may have assigned, even for new journals',
+  async (t) => {
+    const table = new JournalTable();
+    table.enter(CLUSTER, 1);
+    table.give(A, 7, OWNER, 0);
+    const restored = again(table);
+    restored.enter('ef'.repeat(16), 1);
+    t.same(
+      [A, B].map((prefix) => restored.lastOf(prefix)),
+      [7 + RESTORE_STEP, 7 + RESTORE_STEP],
+    );
+    restored.give(A, 8 + RESTORE_STEP, OWNER, 0);
+    const twice = again(restored);
+    t.equal(twice.hash.toString(), restored.hash.toString());
+    twice.enter('ef'.repeat(16), 1);
+    t.equal(twice.lastOf(A), 8 + RESTORE_STEP, 'a restart is no restore');
+    twice.enter('01'.repeat(16), 1);
+    t.equal(twice.lastOf(A), 8 + 2 * RESTORE_STEP);
+  },
+);
+
+t.test('a token that creates too many journals leaves room for others', async (t) => {
+  const table = new JournalTable();
+  const taker = (owner: string) => ({ owner, isReplica: false, level: 5 });
+  for (let i = 0; i < JOURNALS_MAX; i += 1) table.give(journalPrefix(`${i}`), 1, { owner: 'greedy' }, 0);
+  t.notOk(table.mayBegin(taker('greedy')));
+  t.ok(table.mayBegin(taker('modest')));
+  t.ok(table.has(journalPrefix('5')), 'and a journal that has begun goes on');
+});
+
+t.test('entries are surplus only if neither retention limit covers them', async (t) => {
+  const table = new JournalTable();
+  table.enter(CLUSTER, 1);
+  const surplus = (now: number) => [...table.surplus(now)].map(({ before }) => before);
+  table.give(A, 100, OWNER, 0);
+  t.same(surplus(0), []);
+  table.keep(A, { keepEntries: 10, keepMs: 0 }, OWNER, 0);
+  t.same(surplus(0), [91], 'entries 91 to 100 stay');
+  table.keep(A, { keepEntries: 10, keepMs: 1600 }, OWNER, 1000);
+  t.same(surplus(2599), [], 'the age of what is there counts from now on');
+  table.give(A, 150, OWNER, 2000);
+  t.same(surplus(2600), [101], 'younger ones stay');
+  t.same(surplus(3600), [141], 'and so do the last ones');
+  table.keep(A, { keepEntries: 0, keepMs: 1600 }, OWNER, 4000);
+  t.same(surplus(5600), [151], 'without a bound by number all may go');
+  table.enter('ef'.repeat(16), 1);
+  table.keep(A, { keepEntries: 10, keepMs: 0 }, OWNER, 4000);
+  table.give(A, table.lastOf(A) + 10, OWNER, 6000);
+  t.same(surplus(6000), [], 'old entries count as long as there are too few new ones');
+  table.give(A, table.lastOf(A) + 1, OWNER, 6000);
+  t.same(surplus(6000), [table.lastOf(A) - 9]);
+});
+
+t.test('a gap in the numbers does not count as entries', async (t) => {
+  const table = new JournalTable();
+  const taker = { owner: '', isReplica: false, level: 5 };
+  const surplus = () => [...table.surplus(0)].map(({ before }) => before);
+  table.enter(CLUSTER, 1);
+  table.give(A, 100, OWNER, 0);
+  table.keep(A, { keepEntries: 1000, keepMs: 0 }, OWNER, 0);
+  for (let i = 1; i <= 10; i += 1) table.note({ prefix: A, number: 5_000_000 + i }, taker, 0);
+  t.same(surplus(), [], 'there are 110 entries');
+  const other = again(table);
+  t.equal(other.hash.toString(), table.hash.toString());
+  for (const each of [table, other]) each.give(A, 5_001_001, OWNER, 0);
+  t.same([surplus(), [...other.surplus(0)]], [[5_000_002], [{ prefix: A, before: 5_000_002 }]]);
+});
+
+t.test('a made-up sequence number in one journal does not affect other journals', async (t) => {
+  const table = new JournalTable();
+  table.enter(CLUSTER, 1);
+  table.give(A, 7, OWNER, 0);
+  const madeUp = 99_999_999_999_999;
+  table.note({ prefix: B, number: madeUp }, { owner: '', isReplica: false, level: 5 }, 0);
+  table.enter('ef'.repeat(16), 1);
+  t.same([table.lastOf(A), table.lastOf(B)], [7 + RESTORE_STEP, madeUp + RESTORE_STEP]);
+});
+
+t.test('a few marks give entry ages to within a sixteenth of the retention time', async (t) => {
+  const keepMs = 1000;
+  let marks: readonly JournalTimeMark[] = [];
+  for (let now = 0; now < 10_000; now += 7) {
+    marks = withTimeMark(marks, { last: now, clusterMs: now }, keepMs);
+    if (marks.length > MARKS_MAX) t.fail(`${marks.length} marks`);
+    const old = lastAllocatedBy(marks, now - keepMs);
+    if (old > Math.max(0, now - keepMs) || (now > 2000 && old < now - keepMs - 70))
+      t.fail(`${old} at ${now}`);
+  }
+  t.same(withTimeMark(marks, { last: 1, clusterMs: 10_000 }, 0), []);
+});
+
+async function backupOf(state: KvState): Promise<Buffer> {
+  const snapshot = (await call<StateSnapshot | null>((done) =>
+    state.openDurable('present', done),
+  )) as StateSnapshot;
+  const writer = new BackupWriter(snapshot, { version: '', clusterId: CLUSTER, replicaId: 1, wallMs: 0 });
+  const parts: Buffer[] = [];
+  for (;;) {
+    const part = await call<Buffer | null>((done) => writer.next(1000, done));
+    if (part === null) return Buffer.concat(parts);
+    parts.push(part);
+  }
+}
+
+async function* pieces(bytes: Buffer): AsyncGenerator<Buffer> {
+  yield bytes;
+}
+
+async function restored(t: Test, state: KvState): Promise<KvState> {
+  const root = scratch(t);
+  await restoreBackup(root, pieces(await backupOf(state)), {
+    clusterId: 'ef'.repeat(16),
+    members: [{ replicaId: 1, address: '127.0.0.1:1', role: 'voter' }],
+    revisionStep: 5000,
+  });
+  const opened = await openDirectory(`${root}/replica-1`, { replicaId: 1, founding: null });
+  t.teardown(() => opened.close());
+  return kept(opened.state);
+}
+
+t.test(
+  'numbering continues after a reload, a snapshot install and the deletion of all entries',
+  async (t) => {
+    const state = await founded();
+    t.same(await numbersOf(state, append('a', 'one'), append('b', 'x'), append('a', 'two')), [1, 1, 2]);
+    await run(state, [keep('b', 5), put('key', 'value')]);
+    await flush(state);
+    const hash = state.contentHash;
+    await call<void>((done) => state.reload(done));
+    t.equal(state.contentHash, hash);
+    const all = [
+      { name: 'a', last: 2, keepEntries: 0, keepMs: 0 },
+      { name: 'b', last: 1, keepEntries: 5, keepMs: 0 },
+    ];
+    t.same([journalsOf(state), journalsOf(state, 'a')], [all, all.slice(1)]);
+    const reader = await call<SnapshotReader>((done) => state.openSnapshot(done));
+    const other = await founded();
+    await install(other, await readSnapshot(reader), reader.slot);
+    t.same([other.contentHash, journalsOf(other)], [hash, all]);
+    for (const each of [state, other]) {
+      await run(each, [delRange('', '')]);
+      t.same(await numbersOf(each, append('a', 'three')), [3], 'also after everything was deleted');
+    }
+    t.equal(other.stateHash, state.stateHash);
+  },
+);
+
+t.test('a restored cluster never reuses a number', async (t) => {
+  const state = await founded();
+  await numbersOf(state, append('a', 'one'), append('a', 'two'));
+  await flush(state);
+  const copy = await restored(t, state);
+  t.same(
+    [copy.contentHash, journalsOf(copy)],
+    [state.contentHash, journalsOf(state)],
+    'it has the same content',
+  );
+  t.same(await numbersOf(copy, append('a', 'three'), append('new', '1')), [
+    3 + RESTORE_STEP,
+    3 + RESTORE_STEP,
+  ]);
+  t.same(shown(await pageOf(copy, 2)), ['2 two', `${3 + RESTORE_STEP} three`]);
+});
+
+t.test(
+  'a journal created after the backup does not restart its numbering in the restored cluster',
+  async (t) => {
+    const state = await founded();
+    await run(state, [put('key', 'value')]);
+    await flush(state);
+    const copy = await restored(t, state);
+    t.same(await numbersOf(state, append('a', 'one'), append('a', 'two')), [1, 2]);
+    await run(copy, [put('key', 'other')]);
+    t.same(await numbersOf(copy, append('a', 'three'), append('b', 'x')), [
+      1 + RESTORE_STEP,
+      1 + RESTORE_STEP,
+    ]);
+    const first = (slot: number): number => {
+      const table = new JournalTable();
+      table.enter(CLUSTER, 1);
+      table.enter(CLUSTER, slot);
+      return table.lastOf(A) + 1;
+    };
+    t.equal(first(RESTORE_STEP - 1), 1);
+    for (const slot of [1, RESTORE_STEP - 1, 2 * RESTORE_STEP - 1])
+      t.ok(first(slot + RESTORE_STEP) - first(slot + 1000) > 0.99 * RESTORE_STEP, `a backup of slot ${slot}`);
+  },
+);
+
+t.test('numbering continues above entries that were written directly by key', async (t) => {
+  const state = await founded();
+  const key = (index: number): string => `kvd/journal/a/${String(index).padStart(16, '0')}`;
+  await run(state, [put(key(7), 'loaded'), put('kvd/journal/a/8', 'no entry')]);
+  t.same(await numbersOf(state, append('a', 'next')), [8]);
+  await numbersOf(state, { type: 'put', key: bytes(key(20)), value: bytes('loaded'), lease: 0 });
+  await run(state, [put(key(3), 'an earlier one')]);
+  t.same(await numbersOf(state, append('a', 'next')), [21]);
+  await run(state, [put('kvd/journal/a/9007199254740991', 'leaves no room')]);
+  t.same(await numbersOf(state, append('a', 'next')), [22]);
+});
+
+t.test('an appended entry never overwrites an existing entry that the table does not track', async (t) => {
+  const state = await founded(4);
+  const key = (index: number): string => `kvd/journal/a/${String(index).padStart(16, '0')}`;
+  for (let index = 1; index <= 100; index += 1) await run(state, [put(key(index), 'loaded')]);
+  await raise(state, 1, 5);
+  t.same(await numbersOf(state, append('a', 'next'), append('a', 'next'), append('b', 'x')), [101, 102, 1]);
+  await run(state, [delRange('', '')]);
+  t.same(await numbersOf(state, append('a', 'next')), [103]);
+  const numbers = new SequenceAllocator(new JournalTable(), { owner: '', isReplica: false, level: 5 });
+  t.match(
+    numbers.next(A, () => false),
+    { code: 'KVD_BAD_REQUEST' },
+    'or is refused',
+  );
+});
+
+t.test('keys that are invalid for a journal or queue do not create one', async (t) => {
+  const state = await founded();
+  const names = ['a'.repeat(257), 'ä'.repeat(129), 'a\nb', 'ä'.repeat(128)];
+  for (const name of names) await run(state, [put(`kvd/journal/${name}/${'1'.padStart(16, '0')}`, 'x')]);
+  await run(state, [put(`kvd/journal/a/ready/${'1'.padStart(16, '0')}`, 'x')]);
+  t.same(
+    journalsOf(state).map(({ name }) => name),
+    ['ä'.repeat(128)],
+  );
+  const page = state.journals({ type: 'journals', timeoutMs: 1, consistency: 'stale', after: '' });
+  t.doesNotThrow(() => encodeResponse(1, page), 'and the list can be sent');
+});
+
+t.test(
+  'job numbering continues above jobs that were written directly by key, including delayed ones',
+  async (t) => {
+    const state = await founded();
+    const place = (number: number): string => String(number).padStart(16, '0');
+    const enqueue = { type: 'enqueue', queue: 'q', data: bytes('1'), id: '', delayMs: 0 } as const;
+    const number = async (): Promise<string | undefined> => {
+      await numbersOf(state, { ...enqueue, attempts: 1, backoffMs: 1 });
+      const entries = await scanAll(state, {
+        from: bytes('kvd/queue/q/ready/'),
+        to: bytes('kvd/queue/q/ready0'),
+      });
+      return entries.map((each) => text(each.key)).at(-1);
+    };
+    await run(state, [put(`kvd/queue/q/later/${place(1_000)}-${place(7)}`, 'loaded')]);
+    t.equal(await number(), `kvd/queue/q/ready/${place(8)}`);
+    await run(state, [put(`kvd/queue/q/ready/${place(20)}`, 'loaded')]);
+    t.equal(await number(), `kvd/queue/q/ready/${place(21)}`);
+  },
+);
+
+t.test('a rejected transaction consumes no number', async (t) => {
+  const state = await founded();
+  await run(state, [put('text', 'no number')]);
+  const add: TxnOperation = { type: 'add', key: bytes('text'), delta: 1n };
+  await t.rejects(numbersOf(state, append('a', 'one'), add), /KVD_NOT_AN_INTEGER/);
+  t.same(await numbersOf(state, append('a', 'one')), [1]);
+});
+
+t.test('pages list the entries in order, with their principal and time', async (t) => {
+  const state = await founded();
+  t.same(await pageOf(state), { type: 'journal', entries: [], last: 0, more: false, revision: 0 });
+  for (let i = 1; i <= 700; i += 1) {
+    if (i % 7 === 0) await run(state, [put(`other ${i}`, 'x')]);
+    const command = {
+      type: 'txn',
+      origin: NO_ORIGIN,
+      compares: [],
+      success: [append('a', `${i}`)],
+      failure: [],
+    } as const;
+    await run(state, [{ type: 'noted', principal: `p${i}`, reason: '', command: encodeCommand(command) }]);
+    if (i % 100 === 0) await flush(state);
+  }
+  const page = await pageOf(state, 350, 200);
+  t.same(
+    page.entries.map(({ index, value, principal }) => `${index} ${text(value)} ${principal}`),
+    Array.from({ length: 200 }, (_, i) => `${350 + i} ${350 + i} p${350 + i}`),
+  );
+  t.match(page, { last: 700, more: true, revision: state.revision });
+  await run(state, [
+    { type: 'compact', revision: page.entries[0]?.index ?? 0 },
+    put('kvd/journal/a/x', 'by hand'),
+  ]);
+  t.same((await pageOf(state, 1, 1)).entries[0], { index: 1, value: bytes('1'), wallMs: 0, principal: '' });
+  await run(state, [del(`kvd/journal/a/${'355'.padStart(16, '0')}`)]);
+  t.same(shown(await pageOf(state, 355, 1)), ['356 356'], 'one that somebody deleted is left out');
+  await run(state, [delRange('kvd/journal/a/', `kvd/journal/a/${'400'.padStart(16, '0')}`)]);
+  await t.rejects(pageOf(state, 399), { code: 'KVD_COMPACTED', message: /is 400, not 399/ });
+  t.same(shown(await pageOf(state, 0, 1)), ['400 400']);
+  await run(state, [delRange('kvd/journal/a/', 'kvd/journal/a0')]);
+  t.match(await pageOf(state), { entries: [], last: 700 });
+  await t.rejects(pageOf(state, 700), { code: 'KVD_COMPACTED' });
+  t.match(await pageOf(state, 701), { entries: [], last: 700, more: false });
+});

@@ -1,0 +1,176 @@
+/**
+ * Deletions of very many keys: their records are prefetched before the slot is applied, and the resulting state is the
+ * same as if the keys were deleted one by one. The tests count reads rather than measure time.
+ */
+import { type Command, type CommandResult, encodeCommand } from '@kvd/protocol';
+import { test } from 'tap';
+import { LeaseTable } from '../../src/lease/lease-table.js';
+import { type KeyRange, MemoryContent, MemoryStore, type RangeReader } from '@kvd/storage';
+import { KvState } from '../../src/kv-state.js';
+import { formatStateOps, freshState } from '../../src/persistence/state-loader.js';
+import { apply, batch, bytes, delRange, flush, put, randomFrom, run } from '../helpers.js';
+
+const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
+const KEYS = 2_000;
+
+/** A store that counts its reads. */
+class CountingStore extends MemoryStore {
+  lookups = 0;
+  readers = 0;
+
+  override get(key: Buffer): Buffer | undefined {
+    this.lookups += 1;
+    return super.get(key);
+  }
+
+  override range(...ranges: readonly KeyRange[]): RangeReader {
+    this.readers += 1;
+    return super.range(...ranges);
+  }
+}
+
+function open(togetherKeys?: number): { state: KvState; store: CountingStore } {
+  const content = new MemoryContent();
+  content.apply(formatStateOps());
+  const store = new CountingStore(content);
+  const together = togetherKeys === undefined ? {} : { togetherKeys };
+  const options = {
+    cacheBytes: 0,
+    apartBytes: 8,
+    spanRevisions: 50,
+    versions: 'spans',
+    ...together,
+  } as const;
+  return { state: new KvState(store, freshState(), options), store };
+}
+
+const name = (i: number): string => `big/${String(i).padStart(6, '0')}`;
+
+function txnOfPuts(first: number, count: number, lease = 0, value = 'v'): Command {
+  const success = Array.from({ length: count }, (_, i) => {
+    return { type: 'put', key: bytes(name(first + i)), value: bytes(value), lease } as const;
+  });
+  return { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] };
+}
+
+function foresee(state: KvState, command: Command): Promise<CommandResult | null> {
+  return new Promise((resolve) => {
+    state.foresee(encodeCommand(command), resolve);
+  });
+}
+
+test('a range deletion is prefetched before it is proposed, and stays correct while other writes change the range', async (t) => {
+  const { state, store } = open();
+  for (let first = 0; first < KEYS; first += 1000) await run(state, [txnOfPuts(first, 1000)]);
+  await flush(state);
+  const command = delRange('big/', 'big0');
+  t.ok(state.readsRanges(encodeCommand(command)));
+  t.notOk(state.readsRanges(encodeCommand(put('a', ''))));
+  t.equal(await foresee(state, command), null);
+  // Add one key, delete one, update one, and flush all of it.
+  await run(state, [put(name(KEYS), ''), put(name(1), 'anew')]);
+  await flush(state);
+  await run(state, [{ type: 'delete', origin: NO_ORIGIN, key: bytes(name(0)) }]);
+  await flush(state);
+  const before = { lookups: store.lookups, readers: store.readers };
+  const value = batch([command]);
+  t.ok(state.prepare(value, () => t.fail('nothing is left to read')));
+  t.match(state.apply(state.appliedThrough + 1, value), [{ type: 'deleted', deleted: KEYS }]);
+  t.strictSame(
+    { lookups: store.lookups, readers: store.readers },
+    before,
+    'apply reads nothing from the disk',
+  );
+  t.equal(state.get(bytes(name(KEYS))), null);
+});
+
+test('an oversized deletion is rejected before it is proposed, unless it was already applied', async (t) => {
+  const { state } = open();
+  const [opened] = await run(state, [{ type: 'open-session' }]);
+  const session = opened?.type === 'session' ? opened.session : 0;
+  const done = delRange('big/', 'big0', { session, sequence: 1, lowestUnanswered: 1 });
+  await run(state, [txnOfPuts(0, 10)]);
+  t.match(await run(state, [done]), [{ deleted: 10 }]);
+  for (let first = 0; first <= 100_000; first += 1000) await run(state, [txnOfPuts(first, 1000)]);
+  await flush(state);
+  const { revision } = state;
+  t.match(await foresee(state, delRange('big/', 'big0')), { type: 'error', code: 'KVD_TOO_LARGE' });
+  t.equal(await foresee(state, done), null, 'it gets its stored answer');
+  t.match(await run(state, [done]), [{ deleted: 10 }]);
+  t.equal(await foresee(state, delRange('big/', name(100_000))), null, 'as many as a revision can delete');
+  t.equal(state.revision, revision);
+});
+
+test('revoking a lease with many keys does not look them up one by one', async (t) => {
+  const { state, store } = open();
+  const [granted] = await run(state, [{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1000 }]);
+  const lease = granted?.type === 'lease' ? granted.lease : 0;
+  for (let first = 0; first < KEYS; first += 1000) await run(state, [txnOfPuts(first, 1000, lease)]);
+  await flush(state);
+  await run(state, [put(name(0), 'no longer its')]);
+  const before = store.lookups;
+  const [ended] = await run(state, [{ type: 'lease-revoke', origin: NO_ORIGIN, lease }]);
+  t.match(ended, { type: 'deleted', deleted: KEYS - 1 });
+  t.equal(store.lookups, before);
+  t.ok(state.get(bytes(name(0))));
+});
+
+test('leases that expire at the same time are ended in batches', async (t) => {
+  const { state } = open();
+  const grants = Array.from(
+    { length: 4 },
+    () => ({ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1000 }) as const,
+  );
+  const leases = (await run(state, grants)).map((result) => (result.type === 'lease' ? result.lease : 0));
+  for (const [n, lease] of leases.entries())
+    for (let i = 0; i < 4; i += 1) await run(state, [txnOfPuts(n * 10_000 + i * 1000, 1000, lease)]);
+  t.strictSame(state.dueLeases(2000, 64), leases.slice(0, 2), 'no more than 10,000 keys at once');
+});
+
+test("an expired lease does not wait behind thousands of another owner's leases that expired earlier", async (t) => {
+  const leases = new LeaseTable();
+  for (let id = 1; id <= 5_000; id += 1) leases.grant({ id }, { ttlMs: 1, expiresMs: id, owner: 'crowd' });
+  leases.grant({ id: 5_001 }, { ttlMs: 1, expiresMs: 9_000, owner: 'lock' });
+  t.strictSame(leases.due(9_000, 4), [1, 5_001, 2, 3]);
+});
+
+test('deleting keys in bulk or one by one gives the same results and hashes', async (t) => {
+  const seed = Math.floor(Math.random() * 1e6);
+  t.comment(`seed ${seed}`);
+  const random = randomFrom(seed);
+  const int = (below: number): number => Math.floor(random() * below);
+  const states = [open(1).state, open(Number.POSITIVE_INFINITY).state];
+  const granted = await Promise.all(
+    states.map((state) => run(state, [{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1e6 }])),
+  );
+  const lease = granted[0]?.[0]?.type === 'lease' ? granted[0][0].lease : 0;
+  const range = (): { from: Uint8Array; to: Uint8Array } => {
+    const first = int(300);
+    return { from: bytes(name(first)), to: bytes(name(first + 1 + int(200))) };
+  };
+  const command = (): Command => {
+    const kind = int(4);
+    if (kind === 0) return { type: 'delete-range', origin: NO_ORIGIN, ...range() };
+    if (kind === 1) return put(name(int(400)), 'x'.repeat(int(20)));
+    if (kind === 2) return txnOfPuts(int(300), 1 + int(100), random() < 0.5 ? lease : 0, 'y'.repeat(int(20)));
+    const success = [
+      { type: 'delete-range', ...range() },
+      { type: 'get', key: bytes(name(int(400))) },
+      { type: 'put', key: bytes('other'), value: bytes('z'), lease: 0 },
+    ] as const;
+    return { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] };
+  };
+  for (let slot = 0; slot < 300; slot += 1) {
+    const value = batch(Array.from({ length: 1 + int(4) }, command));
+    const [together, single] = await Promise.all(states.map((state) => apply(state, value)));
+    t.strictSame(together, single);
+    t.equal(states[0]?.stateHash, states[1]?.stateHash, `slot ${slot}`);
+    for (const state of states) if (random() < 0.2) await flush(state);
+  }
+  for (const state of states) {
+    await flush(state);
+    await new Promise<void>((resolve, reject) => {
+      state.scrub((error) => (error === null ? resolve() : reject(error)));
+    });
+  }
+});

@@ -1,0 +1,101 @@
+/** @kvd/storage: the storage engines (LevelDB and in memory), and the Paxos log with its write-ahead log (WAL). */
+export { asPromise, closed, loadFrom, writeAll } from './as-promise.js';
+export {
+  type Block,
+  BLOCK_HEADER_BYTES,
+  type BlockFile,
+  blockOf,
+  BlockReader,
+  endBodyOf,
+  openBlock,
+  SHA256_BYTES,
+} from './bytes/blocks.js';
+export { ByteArena } from './bytes/byte-arena.js';
+export {
+  asBuffer,
+  compareText,
+  keyAfter,
+  keyBytes,
+  keyText,
+  lowerBoundIn,
+  numberKey,
+  readU53,
+  U53_BYTES,
+  writeU53,
+} from './bytes/bytes.js';
+export { addSealed, Hash64, mixA, mixB, recordHash, subtractSealed } from './bytes/content-hash.js';
+export { extendedRecord } from './bytes/extended-record.js';
+export { decodeBody, decodeRecord, nameOf, seal, sealedCrc, sealNumbered, unseal } from './bytes/sealed.js';
+export {
+  closing,
+  eachPair,
+  failureOf,
+  firstPairs,
+  getMany,
+  later,
+  nextPairs,
+  run,
+  runInSerialQueue,
+  type Steps,
+  wait,
+} from './coroutines.js';
+export { MemoryContent, MemoryStore, type Schedule, scheduleMicrotask } from './database/memory-store.js';
+export { MergedReader } from './database/merged-reader.js';
+export {
+  ALL_KEYS,
+  type CompactableStore,
+  countPairs,
+  forEachPair,
+  type KeyCount,
+  type KeyRange,
+  type OrderedStore,
+  type Pair,
+  RANGE_PAGE_BYTES,
+  type RangeReader,
+  type StoreBatch,
+  type StoreOp,
+  writePages,
+} from './database/ordered-store.js';
+export { Reclaimer } from './database/reclaimer.js';
+export { SerialQueue } from './database/serial-queue.js';
+export { DURABILITY } from './durability.js';
+export {
+  ArchiveError,
+  asStoreError,
+  BackupError,
+  damaged,
+  DirectoryError,
+  type DirectoryErrorKind,
+  StoreError,
+  type StoreErrorKind,
+} from './errors.js';
+export { liveTables, liveWriteAheadFiles } from './leveldb/level-manifest.js';
+export { LevelStore, type LevelStoreOptions } from './leveldb/level-store.js';
+export { mustCheckState, stateWasChecked } from './leveldb/misordered-versions.js';
+export { checkTables } from './leveldb/table-check.js';
+export {
+  checkedEntry,
+  formatLogOps,
+  freshLog,
+  type LoadedLog,
+  loadLog,
+  lostTailError,
+} from './log/log-loader.js';
+export {
+  CONFIGURATIONS_KEY,
+  entryKey,
+  HEAD_KEY,
+  IDENTITY_KEY,
+  type Marker,
+  type StoredLogHead,
+  unsealConfigurations,
+  unsealEntry,
+  unsealHead,
+  unsealIdentity,
+} from './log/log-records.js';
+export { type DurableMark, OrderedLogStore } from './log/log-store.js';
+export { DiskSideFile, formatSide, MemorySideFile, type SideFile } from './log/side-file.js';
+export { DiskWalFile, SECTOR_BYTES, type WalFile, writesIn } from './log/wal-file.js';
+export { WRITE_AHEAD_LEVEL, WriteAheadLog } from './log/write-ahead-log.js';
+export { checkReadable, isUnreadable, readFully, readText, withFile, withReadRetries } from './read-retry.js';
+export { CAN_SYNC_DIRECTORIES, syncDirectory, writeSynced } from './synced-files.js';

@@ -1,0 +1,152 @@
+/**
+ * Keys and records of the log's database:
+ *
+ *     a          exists once there is a WAL file (wal-file.ts)
+ *     c          configurations
+ *     e + slot   what was accepted in the slot
+ *     h          the head: promised ballot, chosenThrough, cutThrough; written with every batch
+ *     i          identity
+ *     m + number marker of the write with this number: a commit record that lists what it wrote
+ *
+ * Each record is sealed (sealed.ts) with the number of the marker that lists it. Nothing here does I/O.
+ */
+import type { Ballot, ConfigurationAt, Identity, LogEntry, MarkerNumber, Slot } from '@kvd/paxos';
+import { bool, encodeAs, list, record, str, uint } from '@kvd/protocol';
+import {
+  ballotCodec,
+  decodeConfigurations,
+  decodeLogEntry,
+  encodeConfigurations,
+  encodeLogEntry,
+} from '@kvd/replica';
+import { numberKey, readU53 } from '../bytes/bytes.js';
+import { extendedRecord } from '../bytes/extended-record.js';
+import { decodeBody, decodeRecord, nameOf, seal, unseal } from '../bytes/sealed.js';
+import { damaged } from '../errors.js';
+
+export const CONFIGURATIONS_KEY = Buffer.from('c');
+export const HEAD_KEY = Buffer.from('h');
+export const IDENTITY_KEY = Buffer.from('i');
+const ENTRY_PREFIX = 'e';
+const MARKER_PREFIX = 'm';
+
+export const entryKey = (slot: Slot): Buffer => numberKey(ENTRY_PREFIX, slot);
+export const markerKey = (marker: MarkerNumber): Buffer => numberKey(MARKER_PREFIX, marker);
+/** Comes after every marker key. */
+export const MARKERS_END = Buffer.from('n');
+/** The slot or the marker number in a key. */
+export const keyNumber = (key: Buffer): number => readU53(key, 1);
+
+/** More slots than one batch can write. A marker that lists more is corrupt. */
+const MARKER_SLOTS_MAX = 1_000_000;
+/** An incarnation is 32 hex digits. */
+const INCARNATION_BYTES = 32;
+
+export interface StoredLogHead {
+  readonly promised: Ballot;
+  readonly chosenThrough: Slot;
+  readonly cutThrough: Slot;
+  /** Slots up to here were replaced by the most recently installed snapshot; 0 if none was installed. */
+  readonly installedThrough: Slot;
+  /** No entry has a higher slot. */
+  readonly lastSlot: Slot;
+  /** The first marker of the series. */
+  readonly oldestMarker: MarkerNumber;
+}
+
+/** The commit record of one write: lists what it wrote, apart from the head and the marker itself. */
+export interface Marker {
+  readonly promised: Ballot;
+  readonly oldestMarker: MarkerNumber;
+  readonly slots: readonly Slot[];
+  readonly identity: boolean;
+  readonly configurations: boolean;
+  /** Sum of the CRCs of the listed entries, modulo 2^32. */
+  readonly checksum: number;
+}
+
+const HEAD = extendedRecord(
+  'head',
+  {
+    promised: ballotCodec,
+    chosenThrough: uint('chosenThrough'),
+    cutThrough: uint('cutThrough'),
+    lastSlot: uint('last slot'),
+    oldestMarker: uint('oldest marker'),
+  },
+  // Older directories lack this field (identity-file.ts).
+  { installedThrough: uint('installed through') },
+  ({ cutThrough }) => ({ installedThrough: cutThrough }),
+);
+
+const MARKER = record<Marker>('marker', {
+  promised: ballotCodec,
+  oldestMarker: uint('oldest marker'),
+  identity: bool('identity'),
+  configurations: bool('configurations'),
+  checksum: uint('checksum'),
+  slots: list('slots', MARKER_SLOTS_MAX, uint('slot')),
+});
+
+const IDENTITY = record<Identity>('identity', {
+  replicaId: uint('replica id'),
+  incarnation: str('incarnation', INCARNATION_BYTES),
+});
+
+export function sealHead(marker: MarkerNumber, head: StoredLogHead): Buffer {
+  return seal(HEAD_KEY, marker, encodeAs(HEAD, head));
+}
+
+export function unsealHead(record: Buffer): { readonly marker: MarkerNumber; readonly head: StoredLogHead } {
+  const { marker, body } = unseal(HEAD_KEY, record);
+  return { marker, head: decodeRecord(HEAD_KEY, body, HEAD) };
+}
+
+export function sealMarker(number: MarkerNumber, marker: Marker): Buffer {
+  return seal(markerKey(number), number, encodeAs(MARKER, marker));
+}
+
+export function unsealMarker(key: Buffer, record: Buffer): Marker {
+  const { marker, body } = unseal(key, record);
+  if (marker !== keyNumber(key)) throw damaged(`marker ${nameOf(key)} carries the number ${marker}`);
+  return decodeRecord(key, body, MARKER);
+}
+
+export function sealEntry(marker: MarkerNumber, key: Buffer, entry: LogEntry): Buffer {
+  return seal(key, marker, encodeLogEntry(entry));
+}
+
+export function unsealEntry(
+  key: Buffer,
+  record: Buffer,
+): { readonly marker: MarkerNumber; readonly entry: LogEntry } {
+  const { marker, body } = unseal(key, record);
+  const entry = decodeBody(key, body, decodeLogEntry);
+  if (entry.slot !== keyNumber(key))
+    throw damaged(`entry ${nameOf(key)} says that it is of slot ${entry.slot}`);
+  return { marker, entry };
+}
+
+export function sealIdentity(marker: MarkerNumber, identity: Identity): Buffer {
+  return seal(IDENTITY_KEY, marker, encodeAs(IDENTITY, identity));
+}
+
+export function unsealIdentity(record: Buffer): {
+  readonly marker: MarkerNumber;
+  readonly identity: Identity;
+} {
+  const { marker, body } = unseal(IDENTITY_KEY, record);
+  return { marker, identity: decodeRecord(IDENTITY_KEY, body, IDENTITY) };
+}
+
+export function sealConfigurations(marker: MarkerNumber, configurations: readonly ConfigurationAt[]): Buffer {
+  return seal(CONFIGURATIONS_KEY, marker, encodeConfigurations(configurations));
+}
+
+export function unsealConfigurations(record: Buffer): {
+  readonly marker: MarkerNumber;
+  readonly configurations: readonly ConfigurationAt[];
+} {
+  const { marker, body } = unseal(CONFIGURATIONS_KEY, record);
+  return { marker, configurations: decodeBody(CONFIGURATIONS_KEY, body, decodeConfigurations) };
+}

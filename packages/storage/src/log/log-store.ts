@@ -1,0 +1,430 @@
+/**
+ * The acceptor's durable log: every promise and vote is written here before it is sent (ARCHITECTURE, "The log"). Each
+ * write is atomic and synced (write-ahead-log.ts) and has a numbered marker. Only one write is in flight at a time. kvd
+ * runs it on LevelDB, the simulator in memory.
+ *
+ * It must never acknowledge a write before the sync, never write after an error until it has been reloaded, and never
+ * repair what it reads.
+ */
+import {
+  type ConfigurationAt,
+  type LogEntry,
+  levelOf,
+  type MarkerNumber,
+  type Persist,
+  type RecoveredLog,
+  type Slot,
+} from '@kvd/paxos';
+import type { Done, LogStore } from '@kvd/replica';
+import { keyText } from '../bytes/bytes.js';
+import { sealedCrc } from '../bytes/sealed.js';
+import type { CompactableStore, Pair, StoreOp } from '../database/ordered-store.js';
+import { Reclaimer } from '../database/reclaimer.js';
+import { asStoreError, damaged, StoreError } from '../errors.js';
+import type { WalFile } from './wal-file.js';
+import { checkedEntry, type LoadedLog, loadLog, lostTailError } from './log-loader.js';
+import {
+  CONFIGURATIONS_KEY,
+  entryKey,
+  HEAD_KEY,
+  type StoredLogHead,
+  IDENTITY_KEY,
+  keyNumber,
+  markerKey,
+  sealConfigurations,
+  sealEntry,
+  sealHead,
+  sealIdentity,
+  sealMarker,
+  unsealEntry,
+  unsealMarker,
+} from './log-records.js';
+import type { MarkerSeries } from './marker-series.js';
+import type { SideFile } from './side-file.js';
+import { WriteAheadLog } from './write-ahead-log.js';
+
+export interface LogStoreDependencies {
+  readonly store: CompactableStore;
+  readonly side: SideFile;
+  /** The write-ahead log (WAL) file. Without it, every write goes to the database. */
+  readonly ahead?: WalFile;
+  /** Verifies the closed database as at startup. Called by a reload after a failed write. */
+  readonly verify: (done: Done<void>) => void;
+  /**
+   * Called before each write, with the cluster version of its configurations. Records that version in the identity
+   * file, which an older release checks before it opens the log. Returns the cluster version in the file.
+   */
+  readonly noteLevel?: (level: number) => number;
+  /**
+   * Deleted entries may take this much disk space, plus half of the log's size after the last compaction. Default: 64
+   * MiB.
+   */
+  readonly deadBytesMax?: number;
+}
+
+/** The chosen slots and configurations that are durably recorded. */
+export type DurableMark = Pick<RecoveredLog, 'chosenThrough' | 'configurations'>;
+
+/** Identity and configurations are rewritten at this age, so that old markers can be deleted. */
+const META_AGE_MAX = 64;
+/** Number of markers allowed beyond two per entry. Above that, old entries are rewritten to free their markers. */
+const MARKERS_SLACK = 4096;
+const DEAD_BYTES_MAX = 64 * 1024 * 1024;
+/** Growth of the log, relative to its size after the last compaction, that makes another one worthwhile. */
+const GROWTH = 1.5;
+
+export class OrderedLogStore implements LogStore {
+  recovered: RecoveredLog;
+  /** State after the last successful write. */
+  durable: DurableMark;
+  private readonly parts: LogStoreDependencies;
+  private ahead: WriteAheadLog;
+  private head: StoredLogHead;
+  private series: MarkerSeries;
+  private configurations: readonly ConfigurationAt[];
+  private poison: Error | null = null;
+  private writing = false;
+  /** Slots up to here may be gone, because a write in flight may truncate them. */
+  private truncationFloor: Slot;
+  private afterWrite: (() => void)[] = [];
+  /** Number of reads in flight, the callback for when they finish, and the reads that wait for a reload to finish. */
+  private reads = 0;
+  private afterReads: (() => void) | null = null;
+  private reloading = false;
+  private afterReload: (() => void)[] = [];
+  private readonly reclaimer: Reclaimer;
+  /** Size of the log after its last compaction; 0 before the first one of this process. */
+  private compactedBytes = 0;
+
+  constructor(parts: LogStoreDependencies, loaded: LoadedLog) {
+    this.parts = parts;
+    this.ahead = new WriteAheadLog(parts.store, parts.ahead);
+    this.recovered = loaded.recovered;
+    this.durable = loaded.recovered;
+    this.head = loaded.head;
+    this.series = loaded.series;
+    this.configurations = loaded.recovered.configurations;
+    this.truncationFloor = loaded.head.cutThrough;
+    this.reclaimer = new Reclaimer(parts.store);
+  }
+
+  /**
+   * Writes a batch and then calls `done`.
+   *
+   * Rule: `done` is called only after the sync. (S1)
+   * Why safe: the side file is written between the sync and `done`. So if the log later loses its tail, that is
+   *   detected, because the side file refers to a marker that is missing.
+   */
+  write(batch: Persist, done: Done<MarkerNumber>): void {
+    if (this.writing) throw new Error('S1: a write of the log is in flight');
+    const { store, side } = this.parts;
+    if (this.poison !== null) {
+      const { poison } = this;
+      store.defer(() => done(poison, 0));
+      return;
+    }
+    this.writing = true;
+    const fail = (error: unknown): void => {
+      this.poison = asStoreError(error);
+      this.writeEnded();
+      done(this.poison, 0);
+    };
+    try {
+      const level = this.parts.noteLevel?.(levelIn(batch)) ?? 0;
+      const { ops, head } = this.plan(batch);
+      const marker = this.series.last;
+      const truncates = head.cutThrough > this.head.cutThrough;
+      const written = (error: Error | null): void => {
+        if (error !== null) return fail(error);
+        try {
+          side.write(marker);
+        } catch (thrown) {
+          return fail(thrown);
+        }
+        this.head = head;
+        this.durable = { chosenThrough: head.chosenThrough, configurations: this.configurations };
+        this.writeEnded();
+        // LevelDB would not reclaim the space by itself: new slots have higher keys, so the old ones are never
+        // compacted.
+        if (truncates) this.reclaimSpace(head.cutThrough);
+        done(null, marker);
+      };
+      // A truncation goes straight to the database: its purpose is to free space, and readers do not look for deletions
+      // in the WAL.
+      if (truncates) this.ahead.endRound(marker, ops, level, written);
+      else this.ahead.write(marker, ops, level, written);
+    } catch (error) {
+      store.defer(() => fail(error));
+    }
+  }
+
+  /** Reads entries. A read that arrives during a reload waits for the reload to finish. */
+  read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
+    if (this.reloading) {
+      this.afterReload.push(() => this.read(fromSlot, throughSlot, bytesMax, done));
+      return;
+    }
+    this.reads += 1;
+    this.readNow(fromSlot, throughSlot, bytesMax, (error, entries) => {
+      this.reads -= 1;
+      done(error, entries);
+      if (this.reads === 0) this.readsEnded();
+    });
+  }
+
+  private readNow(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
+    const { store } = this.parts;
+    if (fromSlot <= this.truncationFloor || throughSlot < fromSlot) {
+      store.defer(() => done(null, []));
+      return;
+    }
+    const mustHaveThrough = Math.min(throughSlot, this.head.chosenThrough);
+    const reader = store.range({ gte: entryKey(fromSlot), lt: entryKey(throughSlot + 1) });
+    const { waiting } = this.ahead;
+    const entries: LogEntry[] = [];
+    let bytes = 0;
+    let full = false;
+    /** Returns false when the page is complete. */
+    const take = ([key, record]: Pair): boolean => {
+      full = entries.length > 0 && bytes + record.length > bytesMax;
+      const { entry } = unsealEntry(key, record);
+      if (full || entry.slot !== fromSlot + entries.length) return false;
+      entries.push(entry);
+      bytes += record.length;
+      return true;
+    };
+    /** Takes the next entries for as long as the WAL has them. They are newer than those in the database. */
+    const takeFromWal = (): boolean => {
+      for (let slot = fromSlot + entries.length; slot <= throughSlot; slot += 1) {
+        const op = waiting.get(keyText(entryKey(slot)));
+        if (!op?.value) break;
+        if (!take([op.key, op.value])) return false;
+      }
+      return true;
+    };
+    const takeStored = (pair: Pair): boolean =>
+      keyNumber(pair[0]) < fromSlot + entries.length || (take(pair) && takeFromWal());
+    const end = (error: Error | null): void => {
+      reader.close();
+      const next = fromSlot + entries.length;
+      // LevelDB may end an iteration early at a damaged table, without an error.
+      const missing = error === null && !full && next <= mustHaveThrough && next > this.truncationFloor;
+      const failure = missing ? damaged(`slot ${next} is chosen, but missing in the log`) : error;
+      done(failure, failure === null ? entries : []);
+    };
+    const step = (): void => {
+      reader.next(64, (error, pairs) => {
+        if (error !== null) return end(error);
+        try {
+          if (!takeFromWal() || pairs.length === 0 || !pairs.every(takeStored)) return end(null);
+        } catch (thrown) {
+          return end(asStoreError(thrown));
+        }
+        step();
+      });
+    };
+    step();
+  }
+
+  reload(done: Done<RecoveredLog>): void {
+    this.whenNotWriting(() => {
+      this.writing = true;
+      this.reloading = true;
+      this.whenNotReading(() => {
+        this.reopen((error, loaded) => {
+          if (loaded !== null) this.adopt(loaded);
+          else this.poison = error;
+          this.reloading = false;
+          this.writeEnded();
+          done(error, this.recovered);
+          for (const read of this.afterReload.splice(0)) read();
+        });
+      });
+    });
+  }
+
+  defer(task: () => void): void {
+    this.parts.store.defer(task);
+  }
+
+  close(done: Done<void>): void {
+    this.reclaimer.stop();
+    this.whenNotWriting(() => {
+      this.poison ??= new StoreError('closed', 'the log is closed');
+      this.parts.store.close((error) => {
+        this.parts.side.close();
+        this.parts.ahead?.close();
+        done(error, undefined);
+      });
+    });
+  }
+
+  private adopt(loaded: LoadedLog): void {
+    this.ahead = new WriteAheadLog(this.parts.store, this.parts.ahead);
+    this.recovered = loaded.recovered;
+    this.durable = loaded.recovered;
+    this.head = loaded.head;
+    this.series = loaded.series;
+    this.configurations = loaded.recovered.configurations;
+    this.truncationFloor = loaded.head.cutThrough;
+    this.poison = null;
+  }
+
+  /** Closes the database, verifies it if a write had failed, opens it again and loads it. */
+  private reopen(done: Done<LoadedLog | null>): void {
+    this.reclaimer.stop();
+    const { store, side, ahead, verify } = this.parts;
+    const suspicious = this.poison !== null;
+    const unlessFailed =
+      (next: () => void): Done<void> =>
+      (error) =>
+        error === null ? next() : done(error, null);
+    const load = (): void =>
+      loadLog(store, (failure, loaded) => {
+        if (loaded === null) return done(failure, null);
+        try {
+          const lost = lostTailError(loaded, side.read());
+          if (lost !== null) throw lost;
+        } catch (thrown) {
+          return done(asStoreError(thrown), null);
+        }
+        done(null, loaded);
+      });
+    const open = (): void => store.open(unlessFailed(() => this.ahead.replay(unlessFailed(load))));
+    ahead?.close();
+    store.close(unlessFailed(() => (suspicious ? verify(unlessFailed(open)) : open())));
+  }
+
+  /** The operations of a batch. Also adds its marker to the series. */
+  private plan(batch: Persist): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead } {
+    const number = this.series.last + 1;
+    const cutThrough = Math.max(batch.cutThrough ?? 0, this.head.cutThrough);
+    const ops: StoreOp[] = [];
+    const writeIdentity = this.isStale(this.series.identityOwner, number);
+    const writeConfigurations =
+      batch.configurations !== undefined || this.isStale(this.series.configurationsOwner, number);
+    this.configurations = batch.configurations ?? this.configurations;
+
+    const records = this.entryRecords(batch, number, cutThrough);
+    let checksum = 0;
+    let lastSlot = this.head.lastSlot;
+    for (const [slot, op] of records) {
+      if (op.value !== null) checksum = (checksum + sealedCrc(op.value)) >>> 0;
+      lastSlot = Math.max(lastSlot, slot);
+      ops.push(op);
+    }
+    if (writeIdentity) ops.push({ key: IDENTITY_KEY, value: sealIdentity(number, this.recovered.identity) });
+    if (writeConfigurations) {
+      ops.push({ key: CONFIGURATIONS_KEY, value: sealConfigurations(number, this.configurations) });
+    }
+    this.cut(cutThrough, ops);
+    const slots = [...records.keys()];
+    this.series.add({ slots, identity: writeIdentity, configurations: writeConfigurations });
+    for (const dropped of this.series.dropHead(number)) ops.push({ key: markerKey(dropped), value: null });
+
+    const promised = batch.promised ?? this.head.promised;
+    const chosenThrough = Math.max(batch.chosenThrough ?? 0, this.head.chosenThrough);
+    const oldestMarker = this.series.oldest;
+    const installedThrough = Math.max(batch.installedThrough ?? 0, this.head.installedThrough);
+    const head: StoredLogHead = {
+      promised,
+      chosenThrough,
+      cutThrough,
+      lastSlot,
+      oldestMarker,
+      installedThrough,
+    };
+    const marker = {
+      promised,
+      oldestMarker,
+      slots,
+      identity: writeIdentity,
+      configurations: writeConfigurations,
+      checksum,
+    };
+    ops.push({ key: HEAD_KEY, value: sealHead(number, head) });
+    ops.push({ key: markerKey(number), value: sealMarker(number, marker) });
+    return { ops, head };
+  }
+
+  /** The entries to write, each slot once: those of the batch, and old ones whose marker is to be removed. */
+  private entryRecords(batch: Persist, number: MarkerNumber, cutThrough: Slot): Map<Slot, StoreOp> {
+    const records = new Map<Slot, StoreOp>();
+    const add = (entry: LogEntry): void => {
+      if (entry.slot <= cutThrough) return;
+      const key = entryKey(entry.slot);
+      records.set(entry.slot, { key, value: sealEntry(number, key, entry) });
+    };
+    for (const entry of batch.entries) add(entry);
+    const { oldest, slots } = this.series;
+    if (number - oldest <= MARKERS_SLACK + 2 * slots) return records;
+    const record = this.ahead.get(markerKey(oldest));
+    if (record === undefined) throw damaged(`marker ${oldest} is missing`);
+    for (const slot of unsealMarker(markerKey(oldest), record).slots) {
+      if (this.series.ownerOf(slot) !== oldest || records.has(slot)) continue;
+      const key = entryKey(slot);
+      const value = this.ahead.get(key);
+      if (value === undefined) throw damaged(`slot ${slot} is missing`);
+      add(checkedEntry(this.series, [key, value]));
+    }
+    return records;
+  }
+
+  private reclaimSpace(cutThrough: Slot): void {
+    const deadBytesMax = this.parts.deadBytesMax ?? DEAD_BYTES_MAX;
+    this.reclaimer.reclaim(
+      { gte: entryKey(0), lt: entryKey(cutThrough + 1) },
+      (bytes) => bytes >= deadBytesMax + this.compactedBytes * GROWTH,
+      (bytesLeft) => {
+        this.compactedBytes = bytesLeft ?? this.compactedBytes;
+      },
+    );
+  }
+
+  private cut(cutThrough: Slot, ops: StoreOp[]): void {
+    const through = Math.min(cutThrough, this.head.lastSlot);
+    for (let slot = this.head.cutThrough + 1; slot <= through; slot += 1) {
+      if (this.series.ownerOf(slot) === undefined) continue;
+      ops.push({ key: entryKey(slot), value: null });
+      this.series.cut(slot);
+    }
+    this.truncationFloor = cutThrough;
+  }
+
+  /** True if the record prevents the oldest markers from being deleted. */
+  private isStale(owner: MarkerNumber, number: MarkerNumber): boolean {
+    return owner !== 0 && owner === this.series.oldest && number - owner > META_AGE_MAX;
+  }
+
+  private whenNotWriting(task: () => void): void {
+    if (this.writing) this.afterWrite.push(task);
+    else this.parts.store.defer(task);
+  }
+
+  /** Runs `task` when no read is in flight. */
+  private whenNotReading(task: () => void): void {
+    if (this.reads === 0) task();
+    else this.afterReads = task;
+  }
+
+  private readsEnded(): void {
+    const task = this.afterReads;
+    this.afterReads = null;
+    task?.();
+  }
+
+  private writeEnded(): void {
+    this.writing = false;
+    const next = this.afterWrite.shift();
+    if (next !== undefined) this.parts.store.defer(next);
+  }
+}
+
+/** The highest cluster version among the configurations in a batch. */
+function levelIn({ entries, configurations = [] }: Persist): number {
+  let level = 0;
+  for (const { configuration } of configurations) level = Math.max(level, levelOf(configuration));
+  for (const { value } of entries)
+    if (value.type === 'configuration') level = Math.max(level, levelOf(value.configuration));
+  return level;
+}

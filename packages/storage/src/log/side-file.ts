@@ -1,0 +1,108 @@
+/**
+ * The side file holds a high-water mark: the number of the last acknowledged marker. If the log later loses its tail,
+ * this number reveals the loss (ARCHITECTURE, "The log").
+ *
+ * The file has two sectors, each with a CRC. They are written alternately, after the log's sync and before the
+ * acknowledgment. The file is synced only when it is created: it may lag behind the log, but is never ahead of it.
+ */
+import { closeSync, openSync, writeSync } from 'node:fs';
+import { crc32 } from 'node:zlib';
+import { readU53, U53_BYTES, writeU53 } from '../bytes/bytes.js';
+import { damaged } from '../errors.js';
+import { readFully, withReadRetries } from '../read-retry.js';
+
+const SECTOR_BYTES = 512;
+const SIDE_FILE_BYTES = 2 * SECTOR_BYTES;
+const MAGIC = Buffer.from('KVDS');
+const VERSION = 1;
+const NUMBER_OFFSET = MAGIC.length + 1;
+const CRC_OFFSET = NUMBER_OFFSET + U53_BYTES;
+
+export interface SideFile {
+  /** Writes to the page cache, synchronously. Throws on a file system error. */
+  write(marker: number): void;
+  /** @throws StoreError damaged: neither sector is valid */
+  read(): number;
+  close(): void;
+}
+
+/** The initial content of a side file. */
+export function formatSide(marker: number): Buffer {
+  return Buffer.concat([encodeSector(marker), encodeSector(marker)]);
+}
+
+/** The higher number of the valid sectors. @throws StoreError damaged: neither is valid */
+export function decodeSide(bytes: Buffer): number {
+  const numbers = [decodeSector(bytes, 0), decodeSector(bytes, SECTOR_BYTES)].filter((n) => n !== null);
+  if (numbers.length === 0) throw damaged('neither sector of the side file is valid');
+  return Math.max(...numbers);
+}
+
+export class DiskSideFile implements SideFile {
+  private readonly fd: number;
+  private readonly sector = Buffer.alloc(SECTOR_BYTES);
+
+  constructor(path: string) {
+    this.fd = openSync(path, 'r+');
+  }
+
+  write(marker: number): void {
+    fillSector(this.sector, marker);
+    writeSync(this.fd, this.sector, 0, SECTOR_BYTES, sectorOffset(marker));
+  }
+
+  read(): number {
+    const bytes = Buffer.alloc(SIDE_FILE_BYTES);
+    withReadRetries('the side file', () => readFully(this.fd, bytes, 0));
+    return decodeSide(bytes);
+  }
+
+  close(): void {
+    closeSync(this.fd);
+  }
+}
+
+/** The side file in memory. `bytes` survives a crash of the process, as the page cache does. */
+export class MemorySideFile implements SideFile {
+  bytes: Buffer;
+
+  constructor(bytes: Buffer) {
+    this.bytes = bytes;
+  }
+
+  write(marker: number): void {
+    encodeSector(marker).copy(this.bytes, sectorOffset(marker));
+  }
+
+  read(): number {
+    return decodeSide(this.bytes);
+  }
+
+  close(): void {}
+}
+
+/** Consecutive numbers go to different sectors, so a torn write leaves the previous number intact. */
+function sectorOffset(marker: number): number {
+  return (marker % 2) * SECTOR_BYTES;
+}
+
+function encodeSector(marker: number): Buffer {
+  return fillSector(Buffer.alloc(SECTOR_BYTES), marker);
+}
+
+function fillSector(sector: Buffer, marker: number): Buffer {
+  MAGIC.copy(sector);
+  sector.writeUInt8(VERSION, MAGIC.length);
+  writeU53(sector, marker, NUMBER_OFFSET);
+  sector.writeUInt32BE(crc32(sector.subarray(0, CRC_OFFSET)), CRC_OFFSET);
+  return sector;
+}
+
+function decodeSector(bytes: Buffer, offset: number): number | null {
+  if (bytes.length < offset + SECTOR_BYTES) return null;
+  const sector = bytes.subarray(offset, offset + SECTOR_BYTES);
+  if (!sector.subarray(0, MAGIC.length).equals(MAGIC) || sector.readUInt8(MAGIC.length) !== VERSION)
+    return null;
+  if (sector.readUInt32BE(CRC_OFFSET) !== crc32(sector.subarray(0, CRC_OFFSET))) return null;
+  return readU53(sector, NUMBER_OFFSET);
+}

@@ -1,0 +1,130 @@
+/**
+ * The write-ahead log (WAL) file `log/AHEAD` and its format (write-ahead-log.ts describes its use). The file is
+ * preallocated by writing it in full when it is created. So a sync has no size change to record, which is most of its
+ * cost on a journaling file system.
+ *
+ * Each write of the log takes whole sectors. Each sector is sealed (sealed.ts) with the number of the write and the
+ * length of its operations. So a sector from an earlier round is never mistaken for part of a later write, and neither
+ * are the bytes of a value, which never start a sector.
+ */
+import { bin, type Codec, encodeAs, list, optional, record } from '@kvd/protocol';
+import type { Done } from '@kvd/replica';
+import { closeSync, constants, openSync, write } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { asBuffer, readU53, U53_BYTES } from '../bytes/bytes.js';
+import { decodeRecord, sealNumbered, unseal } from '../bytes/sealed.js';
+import type { StoreOp } from '../database/ordered-store.js';
+import { type Durability, DURABILITY } from '../durability.js';
+import { StoreError } from '../errors.js';
+import { readBytes } from '../read-retry.js';
+import { syncDirectory, writeSynced } from '../synced-files.js';
+
+export const SECTOR_BYTES = 512;
+/** The payload of a sector: what remains after its envelope and the length. */
+const SECTOR_PAYLOAD_BYTES = 491;
+/** The database is written once per 512 small writes. A much smaller file would show in the p99 latency of puts. */
+const FILE_BYTES = 512 * SECTOR_BYTES;
+/** The key of the database record which marks the WAL file as in use. Sectors are also sealed with this key. */
+export const WAL_KEY = Buffer.from('a');
+
+const OPS: Codec<readonly { readonly key: Uint8Array; readonly value: Uint8Array | null }[]> = list(
+  'operations',
+  FILE_BYTES,
+  record('operation', { key: bin('key', FILE_BYTES), value: optional(bin('value', FILE_BYTES)) }),
+);
+
+export interface WalFile {
+  /** The size of the file once it has been created. */
+  readonly bytes: number;
+  /** Null if there is no file. @throws StoreError damaged: the disk cannot read it */
+  read(): Buffer | null;
+  /** Creates or recreates the file, filled with zeros. Synced. */
+  make(): void;
+  /** The sectors are on disk when `done` is called. */
+  write(sectors: Buffer, position: number, done: Done<void>): void;
+  close(): void;
+}
+
+export class DiskWalFile implements WalFile {
+  readonly bytes = FILE_BYTES;
+  private readonly path: string;
+  private fd: number | null = null;
+
+  /** `folder` is the directory of the log's database, so copying, moving or removing a log includes the WAL file. */
+  constructor(
+    folder: string,
+    private readonly durability: Durability = DURABILITY,
+  ) {
+    this.path = join(folder, 'AHEAD');
+  }
+
+  read(): Buffer | null {
+    try {
+      return readBytes('AHEAD', this.path);
+    } catch (error) {
+      // Any other error is no proof that the file is missing.
+      if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null;
+      throw error;
+    }
+  }
+
+  make(): void {
+    writeSynced(this.path, Buffer.alloc(this.bytes));
+    syncDirectory(dirname(this.path));
+  }
+
+  /** Runs in the thread pool, so that a replica whose disk hangs can still report that and transfer leadership. */
+  write(sectors: Buffer, position: number, done: Done<void>): void {
+    const { isDsyncEnough, flush } = this.durability;
+    this.fd ??= openSync(this.path, isDsyncEnough ? constants.O_WRONLY | constants.O_DSYNC : 'r+');
+    const { fd } = this;
+    write(fd, sectors, 0, sectors.length, position, (error, written) => {
+      // A copy-on-write file system needs new space even for a preallocated file.
+      if (error !== null || written < sectors.length)
+        done(error ?? new StoreError('no-space', 'AHEAD took only a part of a write'), undefined);
+      else if (isDsyncEnough) done(null, undefined);
+      else flush(fd, (failure) => done(failure, undefined));
+    });
+  }
+
+  close(): void {
+    if (this.fd !== null) closeSync(this.fd);
+    this.fd = null;
+  }
+}
+
+/** Encodes the write with this number as sectors. */
+export function sectorsOf(number: number, ops: readonly StoreOp[]): Buffer {
+  const bytes = encodeAs(OPS, ops);
+  const sectors: Buffer[] = [];
+  const piece = Buffer.allocUnsafe(SECTOR_PAYLOAD_BYTES);
+  for (let at = 0; at < bytes.length; at += SECTOR_PAYLOAD_BYTES) {
+    piece.fill(0).set(bytes.subarray(at, at + SECTOR_PAYLOAD_BYTES));
+    sectors.push(sealNumbered(WAL_KEY, number, bytes.length, piece));
+  }
+  return Buffer.concat(sectors);
+}
+
+/**
+ * The writes in the file whose numbers are above `after`, in order. A write that lacks a sector has null operations.
+ */
+export function writesIn(file: Buffer, after: number): (readonly [number, readonly StoreOp[] | null])[] {
+  const bodies = new Map<number, Buffer[]>();
+  for (let at = 0; at < file.length; at += SECTOR_BYTES) {
+    try {
+      const { marker, body } = unseal(WAL_KEY, file.subarray(at, at + SECTOR_BYTES));
+      if (marker > after) bodies.set(marker, [...(bodies.get(marker) ?? []), body]);
+    } catch {
+      // The sector was never written, or is torn or corrupt. The caller decides whether the missing write matters.
+    }
+  }
+  return [...bodies].sort(([a], [b]) => a - b).map(([number, some]) => [number, opsIn(some)]);
+}
+
+function opsIn(bodies: readonly Buffer[]): readonly StoreOp[] | null {
+  const length = readU53(bodies[0] as Buffer, 0);
+  const bytes = Buffer.concat(bodies.map((body) => body.subarray(U53_BYTES)));
+  if (bytes.length < length) return null;
+  const ops = decodeRecord(WAL_KEY, bytes.subarray(0, length), OPS);
+  return ops.map(({ key, value }) => ({ key: asBuffer(key), value: value && asBuffer(value) }));
+}
