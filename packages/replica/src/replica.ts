@@ -167,6 +167,7 @@ export class Replica implements ReplicaApi, TransportHandler, ReplicaComponents 
       ports.nextTime ?? (() => ({ kind: 'never' })),
       this.own.propose,
       this.tracer,
+      (error) => this.keeper.onReadFailure(error),
     );
     this.membership = new Membership(this);
     const { standing } = this.membership;

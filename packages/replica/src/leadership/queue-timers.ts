@@ -15,10 +15,12 @@ import {
   type ScheduleTime,
 } from '@kvd/protocol';
 import type { Tracer } from '../replica-context.js';
-import type { DueSchedule, ClockReading, StateMachine } from '../ports.js';
+import type { ClockReading, DueQueueWork, DueSchedule, StateMachine } from '../ports.js';
 
 /** After the state machine has rejected a command, the schedules of its queue are not proposed for this long. */
 const REFUSED_BACKOFF_MS = 10_000;
+const READ_RETRY_MS = 1_000;
+const NO_WORK: DueQueueWork = { queues: [], schedules: [] };
 /** Users choose the names of time zones, so the set of unknown ones needs a bound. */
 const UNKNOWN_ZONES_MAX = 1_024;
 const ZONE_LENGTH_MAX = 128;
@@ -30,6 +32,8 @@ interface QueueWork {
 
 export class LeaderQueueTimers {
   private commandsInFlight = 0;
+  /** The cluster time before which the state is not read again, after a read has failed. */
+  private retryAtMs = 0;
   /** By queue, the cluster time until which its schedules are held back. */
   private readonly heldBackUntilMs = new Map<string, number>();
   private readonly unknownZones = new Set<string>();
@@ -40,6 +44,7 @@ export class LeaderQueueTimers {
     private readonly nextTime: NextTime,
     private readonly propose: (command: Uint8Array, done: (response: Response) => void) => void,
     private readonly tracer: Pick<Tracer, 'event'>,
+    private readonly onReadFailure: (error: Error) => void,
   ) {}
 
   /** Called on every tick of a leader. */
@@ -47,7 +52,7 @@ export class LeaderQueueTimers {
     if (this.commandsInFlight > 0 || level < JOBS_LEVEL) return;
     for (const [queue, untilMs] of this.heldBackUntilMs)
       if (untilMs <= moment.clusterMs) this.heldBackUntilMs.delete(queue);
-    const { queues, schedules } = this.state.queuesToTend(moment, this.isWanted);
+    const { queues, schedules } = this.dueWork(moment);
     const work = new Map<string, QueueWork>(queues.map((queue) => [queue, { queues: [queue], times: [] }]));
     for (const schedule of schedules) {
       const { queue, id, atMs } = schedule;
@@ -62,6 +67,18 @@ export class LeaderQueueTimers {
         this.commandsInFlight -= 1;
         if (response.type === 'result' && errorIn(response) !== null) this.holdBack(queue, moment);
       });
+  }
+
+  /** Finding the work reads schedules and jobs from disk, which can fail like any other read of the state. */
+  private dueWork(moment: ClockReading): DueQueueWork {
+    if (moment.clusterMs < this.retryAtMs) return NO_WORK;
+    try {
+      return this.state.queuesToTend(moment, this.isWanted);
+    } catch (error) {
+      this.retryAtMs = moment.clusterMs + READ_RETRY_MS;
+      this.onReadFailure(error as Error);
+      return NO_WORK;
+    }
   }
 
   private readonly isWanted = ({ queue, timetable }: DueSchedule): boolean =>
