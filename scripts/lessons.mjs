@@ -5,7 +5,7 @@ import path from 'node:path';
 import { root, run } from './lib/run.mjs';
 import { setupOrExit } from './setup.mjs';
 
-const file = 'packages/console/src/scenarios/lessons.json';
+const file = 'packages/console/src/learn/lessons.json';
 
 await setupOrExit();
 const { LESSONS, narrateLesson } = await import('../packages/sim/dist/lessons/index.js');

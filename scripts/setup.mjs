@@ -121,7 +121,7 @@ function buildInputs() {
       ...buildFiles,
       ...filesUnder('packages/console/src/page'),
       ...filesUnder('packages/playground/src/page'),
-      'packages/console/src/scenarios/lessons.json',
+      'packages/console/src/learn/lessons.json',
       ...packages().map((p) => `${p}/tsconfig.json`),
       ...packages().map((p) => `${p}/package.json`),
       ...sources(),

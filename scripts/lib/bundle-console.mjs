@@ -31,7 +31,7 @@ export async function bundleConsole() {
   });
   await build({
     ...COMMON,
-    entryPoints: [path.join(source, 'dist/reload/worker.js')],
+    entryPoints: [path.join(source, 'dist/service-worker/worker.js')],
     outfile: path.join(pageFolder, 'worker.js'),
     define: { FILES: JSON.stringify(['icon.svg', ...names]) },
   });
@@ -41,13 +41,13 @@ export async function bundleConsole() {
 /** Its script is no module, so that the page also opens as a file. */
 function bundlePlayground() {
   const source = path.join(root, 'packages/playground');
-  const nodeParts = path.join(source, 'dist/node-parts.js');
+  const nodeShims = path.join(source, 'dist/node-shims.js');
   const { version } = JSON.parse(fs.readFileSync(path.join(root, 'package.json'), 'utf8'));
   const setup = (bundler) => {
     // The store also has code for real disks. It is left out as unused, with what it imports of Node.js.
     bundler.onResolve({ filter: /^(node:|(classic-)?level$)/ }, ({ path: name }) =>
       /^node:(buffer|crypto|zlib|util\/types)$/.test(name)
-        ? { path: nodeParts }
+        ? { path: nodeShims }
         : { external: true, sideEffects: false },
     );
   };
@@ -55,7 +55,7 @@ function bundlePlayground() {
     entryPoints: ['dist/main.js', 'src/page/playground.css'].map((file) => ({ in: file, out: 'playground' })),
     // Made as a module, since unused files have top-level await. No import is left in it.
     format: 'esm',
-    inject: [nodeParts],
+    inject: [nodeShims],
     define: { VERSION: JSON.stringify(version) },
     plugins: [{ name: 'without-node', setup }],
   });

@@ -26,8 +26,8 @@ const PROGRAMS = {
   'password-thread': 'packages/kvd/dist/auth/password-thread.js',
   'end-orphans': 'packages/kvctl/dist/program/end-orphans.js',
   'metronome-thread': 'packages/bench/dist/load/metronome-thread.js',
-  'lock-holder': 'packages/drills/dist/tools/lock-holder.js',
-  'shifted-clock': 'packages/drills/dist/tools/shifted-clock.js',
+  'lock-holder': 'packages/drills/dist/subprocess/lock-holder.js',
+  'shifted-clock': 'packages/drills/dist/subprocess/shifted-clock.js',
 };
 /** Packages that `lib/core.cjs` holds for all others, so that each class is there once. */
 const CORE = ['client', 'protocol', 'socket'];

@@ -11,7 +11,7 @@ import fc from 'fast-check';
 import t from 'tap';
 import { switchEndpoint } from '../../packages/console/src/api/call.js';
 import { readCoordination } from '../../packages/console/src/coordination/coordination.js';
-import { editable } from '../../packages/console/src/data/json-text.js';
+import { editable } from '../../packages/console/src/data/editable-text.js';
 import { reservedEntry } from '../../packages/state/test/totality/odd-values.js';
 import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';

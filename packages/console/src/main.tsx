@@ -1,7 +1,7 @@
 /** Entry point of the web console, which every replica serves. */
 import { render } from 'preact';
 import { App } from './app.js';
-import { registerServiceWorker } from './reload/register-worker.js';
+import { registerServiceWorker } from './service-worker/register-worker.js';
 import { begin } from './state/session.js';
 
 const root = document.getElementById('app');

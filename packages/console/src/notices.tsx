@@ -1,7 +1,8 @@
 /** Notices shown on every view: the data is stale, or now comes from a different replica. */
 import { asked, reachability } from './api/call.js';
-import { Command, type Parent } from './parts/basics.js';
-import { isPageCached } from './reload/register-worker.js';
+import { Command } from './ui/command.js';
+import type { Parent } from './ui/text.js';
+import { isPageCached } from './service-worker/register-worker.js';
 import {
   askedId,
   connection,

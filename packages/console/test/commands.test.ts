@@ -1,6 +1,6 @@
 /** Tests that the commands shown in the console target the console's own cluster. */
 import { test } from 'tap';
-import { commandAt, type ClusterTarget } from '../src/parts/command-text.js';
+import { commandAt, type ClusterTarget } from '../src/ui/command-text.js';
 
 const HERE: ClusterTarget = {
   endpoints: ['10.0.0.1:15000', '10.0.0.2:15000'],

@@ -2,7 +2,8 @@
 import { test } from 'tap';
 import { bytesField, bytesIn, bytesOf, encoded, shown, textOf } from '../src/api/bytes.js';
 import { occupancyOf, capacityOf } from '../src/coordination/holders.js';
-import { editable, readJson, jsonSyntaxError } from '../src/data/json-text.js';
+import { editable, jsonSyntaxError } from '../src/data/editable-text.js';
+import { readJson } from '../src/data/json-text.js';
 import {
   folderOf,
   isIn,

@@ -3,13 +3,13 @@
  * the clients observed.
  */
 import type { Drill } from './drill.js';
-import { CLOCKS } from './drills/clocks.js';
-import { DISKS } from './drills/disks.js';
-import { LINKS } from './drills/links.js';
-import { MEMBERS } from './drills/members.js';
-import { PROCESSES } from './drills/processes.js';
-import { PROGRAMS } from './drills/applications.js';
-import { PROPOSERS } from './drills/proposers.js';
+import { CLOCKS } from './catalog/clocks.js';
+import { DISKS } from './catalog/disks.js';
+import { LINKS } from './catalog/links.js';
+import { MEMBERS } from './catalog/members.js';
+import { PROCESSES } from './catalog/processes.js';
+import { PROGRAMS } from './catalog/applications.js';
+import { PROPOSERS } from './catalog/proposers.js';
 
 export { Templates } from './cluster/templates.js';
 export type { Drill } from './drill.js';

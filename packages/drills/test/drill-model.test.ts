@@ -11,7 +11,7 @@ import {
   nextDataCall,
   type Transfer,
 } from '../src/load/workload.js';
-import { guardedWrites } from '../src/drills/applications.js';
+import { guardedWrites } from '../src/catalog/applications.js';
 import { DataInvariantChecker } from '../src/checks/invariant-checker.js';
 import { Ledger } from '../src/checks/ledger.js';
 import { difference, type SeenEvent, EventDigest } from '../src/checks/event-digest.js';

@@ -1,6 +1,6 @@
 /** The console's HTTP client. It sends requests to the current endpoint (one replica), with this tab's token. */
 import { signal as state } from '@preact/signals';
-import { kept } from '../parts/persisted-signal.js';
+import { kept } from '../ui/persisted-signal.js';
 import { bytesOf } from './bytes.js';
 
 /** The token of this tab. It is gone when the tab is closed. */

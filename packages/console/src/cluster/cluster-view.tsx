@@ -1,23 +1,7 @@
 /** The Cluster view: current problems, which replica leads and why, and the health of each replica. */
-import { useSignal } from '@preact/signals';
-import { jsonLines } from '../api/streams.js';
 import type { Member } from '../api/types.js';
-import { LastHour } from '../hour/hour-view.js';
-import {
-  Button,
-  Command,
-  Sparkline,
-  Empty,
-  Form,
-  Help,
-  type Parent,
-  Problem,
-  Select,
-  Term,
-  Verbatim,
-} from '../parts/basics.js';
-import { bytes, clock, count, duration, shortTime } from '../parts/format.js';
-import { useAsyncTask } from '../parts/hooks.js';
+import { FaultButtons } from '../faults/fault-buttons.js';
+import { LastHour } from '../metrics/metrics-view.js';
 import {
   askedId,
   connection,
@@ -31,9 +15,15 @@ import {
   switchToMember,
   voters,
 } from '../state/cluster.js';
-import { local, processOf } from '../state/local.js';
+import { processOf } from '../state/local.js';
 import { isAdmin } from '../state/session.js';
-import { FaultButtons } from './fault-buttons.js';
+import { Command } from '../ui/command.js';
+import { Button } from '../ui/controls.js';
+import { bytes, clock, count, duration, shortTime } from '../ui/format.js';
+import { useAsyncTask } from '../ui/hooks.js';
+import { Sparkline } from '../ui/sparkline.js';
+import { Empty, Help, type Parent, Problem, Term } from '../ui/text.js';
+import { Drills } from './drills-panel.js';
 
 export function ClusterView() {
   const all = [...replicas.value.values()];
@@ -253,86 +243,4 @@ function behind(appliedThrough: number): string {
   const all = [...replicas.value.values()].map(({ last }) => last.status?.chosenThrough ?? 0);
   const lag = Math.max(0, Math.max(...all) - appliedThrough);
   return lag === 0 ? 'nothing' : count(lag);
-}
-
-interface DrillLine {
-  readonly progress?: string;
-  readonly verdict?: string;
-  readonly report?: Readonly<Record<string, unknown>>;
-}
-
-const VERDICTS: Readonly<Record<string, string>> = {
-  passed: 'Passed: no client lost anything, and nobody saw anything wrong.',
-  failed: 'Failed.',
-  skipped: 'It cannot run on this machine.',
-};
-
-const sentenceLike = (text: string): string => `${text.slice(0, 1).toUpperCase()}${text.slice(1)}.`;
-
-/** Runs a drill on a separate cluster and shows its verdict. */
-function Drills() {
-  const lines = useSignal<readonly DrillLine[]>([]);
-  const { isBusy, problem, run, stop } = useAsyncTask();
-  const chosen = useSignal(0);
-  const drills = local.value?.drills ?? [];
-  const drill = drills[chosen.value];
-  if (drill === undefined) return null;
-  const play = async (signal: AbortSignal): Promise<void> => {
-    lines.value = [];
-    for await (const line of jsonLines<DrillLine>('/v1/local', {
-      method: 'POST',
-      body: { drill: drill.name },
-      signal,
-    }))
-      lines.value = [...lines.value, line];
-  };
-  const end = lines.value.find(({ verdict }) => verdict !== undefined);
-  return (
-    <section class="drills" aria-label="Drills">
-      <h2>Drills</h2>
-      <Help>
-        A drill breaks a cluster of its own while clients use it, and then checks everything that they saw.
-        This cluster is not touched.
-      </Help>
-      <Form class="actions" onSend={() => run(play)}>
-        <Select
-          label="Drill"
-          options={drills.map(({ name }) => name)}
-          onChoice={(place) => (chosen.value = place)}
-        />
-        {isBusy.value ? (
-          // Two buttons with keys. If one button changed its meaning, a double click would start and stop the
-          // drill.
-          <Button key="stop" onClick={stop}>
-            Stop
-          </Button>
-        ) : (
-          <button key="run" type="submit">
-            Run
-          </button>
-        )}
-      </Form>
-      <p>{sentenceLike(drill.title)}</p>
-      <Problem text={problem.value} />
-      {end !== undefined && (
-        <p class={`verdict ${end.verdict}`}>
-          <b>{VERDICTS[end.verdict ?? ''] ?? end.verdict}</b>
-        </p>
-      )}
-      {lines.value.length > 0 && (
-        <Verbatim>
-          {lines.value
-            .flatMap(({ progress }) => progress ?? [])
-            .slice(-12)
-            .join('\n')}
-        </Verbatim>
-      )}
-      {end?.report !== undefined && (
-        <details>
-          <summary>The report</summary>
-          <Verbatim>{JSON.stringify(end.report, null, 2)}</Verbatim>
-        </details>
-      )}
-    </section>
-  );
 }

@@ -3,8 +3,9 @@
  * changes it.
  */
 import { bytesIn, shown } from '../api/bytes.js';
-import { Command, Problem } from '../parts/basics.js';
-import { bytes, count, duration, moment, plural } from '../parts/format.js';
+import { Command } from '../ui/command.js';
+import { Problem } from '../ui/text.js';
+import { bytes, count, duration, moment, plural } from '../ui/format.js';
 import { members, replicas } from '../state/cluster.js';
 import { rangeText } from '../state/key-range.js';
 import { route } from '../state/route.js';

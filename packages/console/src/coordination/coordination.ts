@@ -7,7 +7,7 @@ import { callJson, isCutOff } from '../api/call.js';
 import { allLines } from '../api/streams.js';
 import type { Auth, Grant, RangeFields } from '../api/types.js';
 import { type Occupancy, occupancyOf, capacityOf } from './holders.js';
-import { readSharedResources, type SharedResources } from './shared.js';
+import { readSharedResources, type SharedResources } from './system-keyspace.js';
 
 /** A client that holds a lock or leads an election, or is waiting to. */
 export interface Contender {

@@ -1,8 +1,8 @@
 /** The panels that list journals and membership groups. */
 import { shown } from '../api/bytes.js';
-import { count, plural } from '../parts/format.js';
+import { count, plural } from '../ui/format.js';
 import { Panel } from './panel.js';
-import type { GroupSummary, JournalSummary } from './shared.js';
+import type { GroupSummary, JournalSummary } from './system-keyspace.js';
 
 export function Journals({ all }: { readonly all: readonly JournalSummary[] }) {
   return (

@@ -6,9 +6,9 @@ import { useSignal } from '@preact/signals';
 import { type ComponentChildren, toChildArray } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { isAborted, errorMessageOf } from '../api/call.js';
-import { Command } from '../parts/basics.js';
-import { whileVisible } from '../parts/visible.js';
-import { sleep } from '../state/cluster.js';
+import { Command } from '../ui/command.js';
+import { whileVisible } from '../ui/page-visibility.js';
+import { sleep } from '../sleep.js';
 
 const REFRESH_MS = 2_000;
 

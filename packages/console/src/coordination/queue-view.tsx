@@ -5,9 +5,10 @@
 import { useSignal } from '@preact/signals';
 import { type Bytes, bytesOf, encoded, shown } from '../api/bytes.js';
 import { call, errorMessageOf } from '../api/call.js';
-import { Command, Empty, Problem } from '../parts/basics.js';
-import { shellWord } from '../parts/command-text.js';
-import { count, duration, moment } from '../parts/format.js';
+import { Command } from '../ui/command.js';
+import { Empty, Problem } from '../ui/text.js';
+import { shellWord } from '../ui/command-text.js';
+import { count, duration, moment } from '../ui/format.js';
 import { hrefOf } from '../state/route.js';
 import { Panel, usePolling } from './panel.js';
 import { type QueueSummary, readQueue, type JobState, STATES } from './queue-counts.js';

@@ -2,18 +2,21 @@
  * The form for editing a key. It shows a diff before saving, and uses a conditional write so that it overwrites only
  * the version that the user saw.
  */
-import { type Signal, useSignal } from '@preact/signals';
-import { applyPatch, diffLines, structuredPatch } from 'diff';
+import { useSignal } from '@preact/signals';
+import { applyPatch, structuredPatch } from 'diff';
 import { useEffect, useMemo } from 'preact/hooks';
 import { type Bytes, bytesOf, encoded, fromArray, isText, textOf, toArray } from '../api/bytes.js';
-import { author, call, isRefusal, errorMessageOf } from '../api/call.js';
-import { ownerOf } from '../coordination/shared.js';
-import { Button, Field, Form, Help, Problem, Verbatim } from '../parts/basics.js';
-import { bytes as size } from '../parts/format.js';
-import { setting, useAsyncTask } from '../parts/hooks.js';
-import { tokenName } from '../state/session.js';
+import { call, isRefusal, errorMessageOf } from '../api/call.js';
+import { ownerOf } from '../coordination/system-keyspace.js';
+import { Button, Form } from '../ui/controls.js';
+import { setting, useAsyncTask } from '../ui/hooks.js';
+import { Help, Problem, Verbatim } from '../ui/text.js';
+import { Difference } from './diff-view.js';
+import { draftOf, keepDraft } from './drafts.js';
 import type { Entry } from './entry.js';
-import { editable, prettyPrint, jsonSyntaxError } from './json-text.js';
+import { editable, jsonSyntaxError } from './editable-text.js';
+import { NoteFields } from './note-fields.js';
+import { PART_LENGTH, Editor } from './value-editor.js';
 
 interface EditFormProps {
   readonly name: Bytes;
@@ -161,162 +164,4 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
       </div>
     </Form>
   );
-}
-
-/** In a longer text field, the browser takes seconds per keystroke. */
-const PART_LENGTH = 40_000;
-
-/** The text editor. A long text is edited one part at a time. */
-function Editor({ text }: { readonly text: Signal<string> }) {
-  const parts = useMemo(
-    () => text.peek().match(new RegExp(`[^]{1,${PART_LENGTH}}.{0,1000}\\n?`, 'gu')) ?? [''],
-    [],
-  );
-  const partIndex = useSignal(0);
-  const find = (words: string): number =>
-    Math.max(
-      0,
-      parts.findIndex((part) => part.includes(words)),
-    );
-  return (
-    <>
-      {parts.length > 1 && (
-        <div class="actions">
-          <label>
-            Part{' '}
-            <input
-              type="number"
-              min={1}
-              max={parts.length}
-              value={partIndex.value + 1}
-              onChange={({ currentTarget: { value } }) =>
-                (partIndex.value = Math.min(parts.length, Math.max(1, Math.floor(Number(value)))) - 1)
-              }
-            />{' '}
-            of {parts.length}
-          </label>
-          <input
-            type="search"
-            aria-label="Go to the part with"
-            placeholder="Go to the part with…"
-            onInput={({ currentTarget }) => (partIndex.value = find(currentTarget.value))}
-          />
-        </div>
-      )}
-      <textarea
-        aria-label="Value"
-        rows={Math.min(24, (parts[partIndex.value] ?? '').split('\n').length + 3)}
-        spellcheck={false}
-        value={parts[partIndex.value]}
-        onInput={({ currentTarget }) => {
-          parts[partIndex.value] = currentTarget.value;
-          text.value = parts.join('');
-        }}
-      />
-    </>
-  );
-}
-
-// Drafts: edits that have not been saved. They are restored when the user returns to the key.
-
-export interface Draft {
-  readonly text: string;
-  readonly reason: string;
-  /** The version of the key when editing began. Only this version may be overwritten. */
-  readonly seen: Entry | null;
-}
-
-const drafts = new Map<Bytes, Draft>();
-
-const confirmUnload = (event: BeforeUnloadEvent): void => event.preventDefault();
-
-export function draftOf(key: Bytes): Draft | undefined {
-  return drafts.get(key);
-}
-
-/**
- * Stores a draft, or discards it if `draft` is null. While any draft exists, the browser asks for confirmation before
- * leaving the page.
- */
-function keepDraft(key: Bytes, draft: Draft | null): void {
-  if (draft === null) drafts.delete(key);
-  else drafts.set(key, draft);
-  removeEventListener('beforeunload', confirmUnload);
-  if (drafts.size > 0) addEventListener('beforeunload', confirmUnload);
-}
-
-/** Input fields for the author of a change and its reason, which the history records. */
-export function NoteFields({ reason }: { readonly reason: Signal<string> }) {
-  return (
-    <>
-      {tokenName.value === undefined && (
-        <label class="reason">
-          <span>Your name, for the history</span>
-          <Field autocomplete="name" text={author} />
-        </label>
-      )}
-      <label class="reason">
-        <span>Why? The history will say so.</span>
-        <Field text={reason} />
-      </label>
-    </>
-  );
-}
-
-/** The time limit for computing a diff. */
-const COMPARE_MS = 1_000;
-/** The number of unchanged context lines shown around a change. */
-const CONTEXT_LINES = 3;
-/** For a change with more lines than this, only the beginning and the end are shown. */
-const CHANGED_MAX = 2_000;
-
-/** A line diff of two values. */
-export function Difference({
-  before,
-  after,
-}: {
-  readonly before: Bytes | null;
-  readonly after: Bytes | null;
-}) {
-  const changes = useMemo(() => {
-    const [old, now] = [linesOf(before), linesOf(after)];
-    return old === null || now === null ? undefined : diffLines(old, now, { timeout: COMPARE_MS });
-  }, [before, after]);
-  if (before === after) return <Help>Nothing changes.</Help>;
-  if (changes === undefined)
-    return (
-      <Help>
-        {size(before?.length ?? 0)} before, {size(after?.length ?? 0)} after.
-      </Help>
-    );
-  return (
-    <Verbatim kind="difference">
-      {changes.map(({ added, removed, value }, i) => {
-        const [kind, mark] = added ? ['added', '+ '] : removed ? ['removed', '- '] : ['', '  '];
-        const lines = value.replace(/\n$/, '').split('\n');
-        const shown =
-          lines.length > (kind === '' ? 2 * CONTEXT_LINES + 1 : CHANGED_MAX)
-            ? [
-                ...lines.slice(0, CONTEXT_LINES),
-                `… ${lines.length - 2 * CONTEXT_LINES} lines …`,
-                ...lines.slice(-CONTEXT_LINES),
-              ]
-            : lines;
-        return (
-          <span key={i} class={kind}>
-            {shown.map((line) => `${mark}${line.slice(0, PART_LENGTH)}\n`).join('')}
-          </span>
-        );
-      })}
-    </Verbatim>
-  );
-}
-
-/** Returns the text to diff, with JSON pretty-printed. Returns null if the value is not text. */
-function linesOf(value: Bytes | null): string | null {
-  if (value === null || value === '') return '';
-  const text = textOf(value);
-  if (text === null) return null;
-  const lines = prettyPrint(text) ?? text;
-  return lines.endsWith('\n') ? lines : `${lines}\n`;
 }

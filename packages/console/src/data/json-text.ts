@@ -22,7 +22,7 @@ export function prettyPrint(text: string): string | null {
 }
 
 /** Removes the whitespace between tokens. Returns null if the text is not a JSON object or array. */
-function minify(text: string): string | null {
+export function minify(text: string): string | null {
   return readJson(text) === null ? null : (text.match(TOKEN_PATTERN) ?? []).join('');
 }
 
@@ -59,43 +59,4 @@ export function readJson(text: string): readonly Token[] | null {
     } else if (part !== ':' && !'}]'.includes(next)) text += line();
     return { kind: 'mark', text };
   });
-}
-
-// JSON is edited in its pretty-printed form, and saved on one line if it was stored on one line. Browsers normalize
-// line endings to LF while editing, so CR LF endings are restored on save.
-
-/** A line ending other than CR LF. */
-const NON_CRLF_LINE_END = /(?<!\r)\n|\r(?!\n)/;
-
-export interface Editable {
-  /** The text to edit. */
-  readonly text: string;
-  /** The value to store for an edited text. */
-  readonly save: (text: string) => string;
-}
-
-export function editable(stored: string): Editable {
-  const lines = stored.trimEnd().includes('\n') ? null : prettyPrint(stored);
-  if (lines === null && stored.includes('\r\n') && !NON_CRLF_LINE_END.test(stored))
-    return {
-      text: stored.replaceAll('\r\n', '\n'),
-      save: (text) => text.replaceAll(/\r?\n/g, '\r\n'),
-    };
-  if (lines === null) return { text: stored, save: (text) => text };
-  const end = stored.slice(stored.trimEnd().length);
-  return {
-    text: lines,
-    save: (text) => (text === lines ? stored : `${minify(text) ?? text}${end}`),
-  };
-}
-
-/** Returns the syntax error if the stored value is JSON and the new text is not. Otherwise returns an empty string. */
-export function jsonSyntaxError(stored: string, text: string): string {
-  if (prettyPrint(stored) === null) return '';
-  try {
-    JSON.parse(text);
-    return '';
-  } catch (error) {
-    return error instanceof Error ? `${error.message}.` : '';
-  }
 }

@@ -4,9 +4,10 @@ import { useLayoutEffect } from 'preact/hooks';
 import { type Bytes, bytesIn, bytesOf, encoded, shown, textOf } from '../api/bytes.js';
 import { isRefusal, errorMessageOf } from '../api/call.js';
 import { jsonLines } from '../api/streams.js';
-import { Button, Field, Form, Help, Problem, SideTitle } from '../parts/basics.js';
-import { count, plural } from '../parts/format.js';
-import { useAsyncTask } from '../parts/hooks.js';
+import { Button, Field, Form } from '../ui/controls.js';
+import { Help, Problem, SideTitle } from '../ui/text.js';
+import { count, plural } from '../ui/format.js';
+import { useAsyncTask } from '../ui/hooks.js';
 import { go, hrefOfKey } from '../state/route.js';
 import type { FolderSide } from './watch-prefix.js';
 

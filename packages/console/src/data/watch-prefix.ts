@@ -3,8 +3,8 @@ import type { Signal } from '@preact/signals';
 import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
 import { isAborted } from '../api/call.js';
 import { serverEvents } from '../api/streams.js';
-import { whileVisible } from '../parts/visible.js';
-import { sleep } from '../state/cluster.js';
+import { whileVisible } from '../ui/page-visibility.js';
+import { sleep } from '../sleep.js';
 import type { Span } from '../state/key-range.js';
 
 export interface Change {

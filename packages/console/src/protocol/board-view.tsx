@@ -4,9 +4,10 @@
  */
 import { type Signal, useSignal } from '@preact/signals';
 import { useLayoutEffect, useRef } from 'preact/hooks';
-import { Button, Help, Term } from '../parts/basics.js';
-import { clock, plural, shortTime } from '../parts/format.js';
-import { setting } from '../parts/hooks.js';
+import { Button } from '../ui/controls.js';
+import { Help, Term } from '../ui/text.js';
+import { clock, plural, shortTime } from '../ui/format.js';
+import { setting } from '../ui/hooks.js';
 import {
   type Board,
   type Column,

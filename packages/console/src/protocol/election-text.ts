@@ -1,5 +1,5 @@
 /** Describes the course of an election in sentences. Pure function. */
-import { clock, shortTime } from '../parts/format.js';
+import { clock, shortTime } from '../ui/format.js';
 import type { ElectionColumn } from './board.js';
 
 /**

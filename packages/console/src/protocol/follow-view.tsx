@@ -1,9 +1,10 @@
 /** Traces one client request through the replicas, and replays it in slow motion after it has happened. */
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
-import { Button, Help } from '../parts/basics.js';
-import { shortTime } from '../parts/format.js';
-import { Arrows, LaneNames } from '../parts/lanes.js';
+import { Button } from '../ui/controls.js';
+import { Help } from '../ui/text.js';
+import { shortTime } from '../ui/format.js';
+import { Arrows, LaneNames } from '../ui/lanes.js';
 import { onSteps } from '../state/live-steps.js';
 import { PlayerButtons, usePlayer } from './player.js';
 import type { Step } from './step.js';

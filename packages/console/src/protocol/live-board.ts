@@ -2,12 +2,11 @@
  * The protocol board of the live cluster. It keeps updating while other views are open, so that no election is missed.
  */
 import { effect, signal } from '@preact/signals';
-import { allLines } from '../api/streams.js';
 import { connection, replicas } from '../state/cluster.js';
 import { onSteps, pastElections } from '../state/live-steps.js';
 import { isAdmin } from '../state/session.js';
+import { backfill } from './backfill.js';
 import { Board } from './board.js';
-import { applyLine, type SlotLine } from './slot-lines.js';
 import type { Step } from './step.js';
 
 export const board = new Board();
@@ -65,16 +64,3 @@ effect(() => {
 effect(() => {
   if (connection.value === 'open' && isAdmin.value) void backfill(board).then(draw);
 });
-
-// Fills the board with the slots from before the page was opened (`GET /v1/slots`).
-
-const SLOTS = 30;
-
-/** Does nothing if the replica lacks this endpoint, as in release 0.1.0. */
-async function backfill(board: Board): Promise<void> {
-  try {
-    for (const line of await allLines<SlotLine>(`/v1/slots?last=${SLOTS}`)) applyLine(board, line);
-  } catch {
-    // If past slots cannot be read, the board starts from the present.
-  }
-}

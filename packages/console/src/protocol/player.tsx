@@ -1,7 +1,7 @@
 /** Playback controls for a list of steps: forward and backward, single-stepping or autoplay. */
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
-import { Button } from '../parts/basics.js';
+import { Button } from '../ui/controls.js';
 
 export interface Player {
   /** The current position, from 0 to `last`. */

@@ -1,10 +1,11 @@
 /** The Protocol view: visualizes what each replica does with each change, either live or from a simulator trace. */
 import { useSignal } from '@preact/signals';
 import { call, errorMessageOf } from '../api/call.js';
-import { FaultButtons } from '../cluster/fault-buttons.js';
-import { Button, Empty, Help, Problem } from '../parts/basics.js';
-import { setting, useAsyncTask } from '../parts/hooks.js';
-import { PartitionButtons, ActivePartitions } from '../scenarios/partitions-view.js';
+import { FaultButtons } from '../faults/fault-buttons.js';
+import { Button } from '../ui/controls.js';
+import { Empty, Help, Problem } from '../ui/text.js';
+import { setting, useAsyncTask } from '../ui/hooks.js';
+import { PartitionButtons, ActivePartitions } from '../faults/partition-buttons.js';
 import { isListening, members, voters } from '../state/cluster.js';
 import { local } from '../state/local.js';
 import { BoardView } from './board-view.js';

@@ -3,8 +3,8 @@
  * was violated.
  */
 import { useComputed, useSignal } from '@preact/signals';
-import { Button } from '../parts/basics.js';
-import { clock } from '../parts/format.js';
+import { Button } from '../ui/controls.js';
+import { clock } from '../ui/format.js';
 import { BoardView } from './board-view.js';
 import { SequenceDiagram } from './sequence-diagram.js';
 import { PlayerButtons, usePlayer } from './player.js';

@@ -8,9 +8,12 @@ import { asked, isCutOff, isRefusal, reachability } from '../api/call.js';
 import { serverEvents } from '../api/streams.js';
 import type { Leadership, Member, ReplicaEvent, Status } from '../api/types.js';
 import type { Step } from '../protocol/step.js';
-import { failOverTo, ownCluster, readStatus, saveMembership, savedMembership } from './failover.js';
+import { sleep } from '../sleep.js';
+import { ownCluster, readStatus } from './endpoint-status.js';
+import { failOverTo } from './failover.js';
 import { receiveSteps, pastElections } from './live-steps.js';
 import { local, refreshLocalCluster, processOf } from './local.js';
+import { saveMembership, savedMembership } from './saved-membership.js';
 import { begin, hasProblem, isAdmin } from './session.js';
 
 const RETRY_MS = 1_000;
@@ -261,8 +264,4 @@ function seenFrom(status: Status, { id, address, role, connected }: Member): Rep
     status: { id, address, role: statusRole, ready: true, leader },
     load: null,
   };
-}
-
-export function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }

@@ -1,48 +1,6 @@
-/**
- * Endpoint verification and failover: checks which cluster a replica belongs to before sending it the token, and tracks
- * the other replicas to fail over to.
- */
-import { ApiError, switchEndpoint, callJson, reachability, STATUS, token } from '../api/call.js';
+/** Failover: finds another replica of this cluster when the current endpoint is unresponsive. */
+import { switchEndpoint, token } from '../api/call.js';
 import type { Member, Status } from '../api/types.js';
-import { kept } from '../parts/persisted-signal.js';
-
-const WAIT_MS = 3_500;
-
-/** The cluster of this page. Empty: it is not known yet. */
-let clusterId = '';
-/**
- * Whether the cluster reveals its id to unauthenticated clients. If so, a replica that does not reveal it belongs to
- * another cluster.
- */
-let exposesClusterId = false;
-
-export function ownCluster(): string {
-  return clusterId;
-}
-
-/**
- * Reads the status, at first without the token.
- * @param withToken repeat the request with the token if the full status requires it
- * @throws ApiError also when another cluster has taken over the address; nothing is sent there from then on
- */
-export async function readStatus(withToken: boolean, signal?: AbortSignal): Promise<Status> {
-  const late = AbortSignal.timeout(WAIT_MS);
-  const limit = { signal: signal === undefined ? late : AbortSignal.any([signal, late]) };
-  const known = await callJson<Status>(STATUS, { ...limit, asStranger: true });
-  const isOther = known.clusterId === undefined ? exposesClusterId : known.clusterId !== clusterId;
-  if (clusterId !== '' && isOther) {
-    reachability.value = 'foreign';
-    throw new ApiError('KVD_UNREACHABLE', 'another cluster has taken the address of this page', 0);
-  }
-  exposesClusterId ||= known.clusterId !== undefined;
-  reachability.value = 'open';
-  const isRedacted = known.needsToken === true && known.revision === undefined;
-  const status = isRedacted && withToken ? await callJson<Status>(STATUS, limit) : known;
-  clusterId = status.clusterId ?? clusterId;
-  return status;
-}
-
-// Failover: finds another replica when the current endpoint is unresponsive.
 
 const OTHER_WAIT_MS = 2_000;
 
@@ -91,29 +49,4 @@ async function fetchStatus(url: string, headers: Readonly<Record<string, string>
   const response = await fetch(`${url}/v1/status`, { headers, signal, cache: 'no-store' });
   if (!response.ok) throw new Error(`status ${response.status}`);
   return response.json();
-}
-
-// The member list is saved so that a reloaded page can fail over if its own replica is unresponsive. The addresses are
-// not secret.
-
-interface SavedMembership {
-  readonly clusterId: string;
-  /** The replica that served the page. */
-  readonly servedBy: number;
-  readonly members: readonly Pick<Member, 'id' | 'address' | 'role'>[];
-}
-
-const savedReplicas = kept('kvd-replicas');
-
-export function savedMembership(): SavedMembership | null {
-  return JSON.parse(savedReplicas.peek() || 'null');
-}
-
-export function saveMembership(clusterId: string, servedBy: number, members: readonly Member[]): void {
-  const known: SavedMembership = {
-    clusterId,
-    servedBy,
-    members: members.map(({ id, address, role }) => ({ id, address, role })),
-  };
-  savedReplicas.value = JSON.stringify(known);
 }

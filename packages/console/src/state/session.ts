@@ -3,7 +3,9 @@ import { computed, signal } from '@preact/signals';
 import { type Bytes, bytesIn } from '../api/bytes.js';
 import { callJson, isCutOff, isRefusal, reachability, errorMessageOf, token } from '../api/call.js';
 import type { Auth, RangeFields } from '../api/types.js';
-import { failOverTo, readStatus, savedMembership } from './failover.js';
+import { readStatus } from './endpoint-status.js';
+import { failOverTo } from './failover.js';
+import { savedMembership } from './saved-membership.js';
 import { isIn, type KeyRange, type Span, spanOf, spansWithin } from './key-range.js';
 
 export type Session =

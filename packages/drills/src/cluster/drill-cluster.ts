@@ -6,14 +6,13 @@ import { MEMORY_SETTINGS } from '@kvd/protocol';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, cpSync, mkdirSync, openSync, readFileSync } from 'node:fs';
-import { createServer } from 'node:net';
-import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { request } from './http.js';
+import { freePorts, HOST } from './ports.js';
+import path from 'node:path';
 
 const KVD = fileURLToPath(new URL('../../../../bin/kvd', import.meta.url));
-const HOST = '127.0.0.1';
 const POLL_MS = 25;
 const STATUS_TIMEOUT_MS = 1_000;
 /** kvd exits within 5 s of SIGTERM. This leaves a margin for a busy machine. */
@@ -249,26 +248,4 @@ export class DrillCluster {
       return '';
     }
   }
-}
-
-/** Below the ephemeral port range, so that no other program takes the port of a replica that is down. */
-const PORT_MIN = 20_000;
-const PORT_SPAN = 10_000;
-const ATTEMPTS = 100;
-
-/** Returns the first of `count` consecutive free ports. @throws Error when there are none */
-export async function freePorts(count: number): Promise<number> {
-  for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
-    const first = PORT_MIN + Math.floor(Math.random() * (PORT_SPAN - count));
-    const free = await Promise.all(Array.from({ length: count }, (_, index) => isFree(first + index)));
-    if (free.every(Boolean)) return first;
-  }
-  throw new Error(`there are no ${count} consecutive free ports from ${PORT_MIN} to ${PORT_MIN + PORT_SPAN}`);
-}
-
-function isFree(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const server = createServer().once('error', () => resolve(false));
-    server.listen(port, HOST, () => server.close(() => resolve(true)));
-  });
 }

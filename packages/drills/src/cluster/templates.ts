@@ -4,7 +4,8 @@
  */
 import path from 'node:path';
 import { messageOf, TrialSetupError } from '@kvd/bench';
-import { DrillCluster, freePorts } from './drill-cluster.js';
+import { DrillCluster } from './drill-cluster.js';
+import { freePorts } from './ports.js';
 
 const FOUND_MS = 60_000;
 

@@ -1,6 +1,6 @@
 /**
  * Collects the narrated moments of a lesson. Each has a sentence built from verified facts, the disk contents at that
- * time, and the messages since the previous moment. The console displays them (packages/console/src/scenarios).
+ * time, and the messages since the previous moment. The console displays them (packages/console/src/learn).
  */
 import { type Fact, FactChecker, FalseClaim } from './facts.js';
 import { type ReplicaOverrides, NO_OVERRIDES } from '../overrides.js';

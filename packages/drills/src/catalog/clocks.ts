@@ -26,7 +26,7 @@ export const CLOCKS: readonly DrillRow[] = [
       'the wall clocks of the leader and of others jump by hours, forward and back: no session and no lease ends early, and a lease that nobody renews ends in time',
     prepare(stage) {
       // A URL contains no spaces, at which NODE_OPTIONS would be split.
-      const preload = `--import=${new URL('../tools/shifted-clock.js', import.meta.url).href}`;
+      const preload = `--import=${new URL('../subprocess/shifted-clock.js', import.meta.url).href}`;
       stage.cluster.environment = (id) => ({
         NODE_OPTIONS: `${process.env.NODE_OPTIONS ?? ''} ${preload}`,
         KVCTL_DRILL_CLOCK_FILE: clockFile(stage, id),

@@ -8,13 +8,13 @@ import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 import { type DrillRow, rounds } from '../drill.js';
 import type { Stage } from '../drill-context.js';
-import type { Refusal } from '../tools/lock-holder.js';
+import type { Refusal } from '../subprocess/lock-holder.js';
 
 /** Operations that must succeed while the watchers are disconnected. Most of them are writes. */
 const MISSED = 40;
 const MISSED_MS_MAX = 20_000;
 
-const HOLDER = fileURLToPath(new URL('../tools/lock-holder.js', import.meta.url));
+const HOLDER = fileURLToPath(new URL('../subprocess/lock-holder.js', import.meta.url));
 const LOCK = 'drill';
 /** The key that holders write. */
 const GUARDED = 'guarded';

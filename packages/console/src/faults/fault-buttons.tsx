@@ -1,8 +1,9 @@
 /** Buttons that inject faults into a replica. They are available only on local test clusters. */
 import { signal, useSignal } from '@preact/signals';
 import { isRefusal, errorMessageOf } from '../api/call.js';
-import { Button, Problem, Term } from '../parts/basics.js';
-import { useAsyncTask } from '../parts/hooks.js';
+import { Button } from '../ui/controls.js';
+import { Problem, Term } from '../ui/text.js';
+import { useAsyncTask } from '../ui/hooks.js';
 import { replicas, voters } from '../state/cluster.js';
 import { type Fault, injectFault, processOf } from '../state/local.js';
 

@@ -1,5 +1,5 @@
 /** The messages sent since the previous moment, and the responses to clients. Heartbeats are omitted. */
-import { Arrows, LaneNames } from '../parts/lanes.js';
+import { Arrows, LaneNames } from '../ui/lanes.js';
 import type { LessonMessage, Moment } from './lesson.js';
 
 const MESSAGE_TEXTS: Readonly<Record<string, (message: LessonMessage) => string>> = {

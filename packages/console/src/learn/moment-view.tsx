@@ -1,5 +1,5 @@
 /** One moment of a lesson: the promise and the log on each disk, the messages, and the responses to clients. */
-import { Term } from '../parts/basics.js';
+import { Term } from '../ui/text.js';
 import type { LessonReplica, LogEntry, Moment } from './lesson.js';
 import { Messages, Clients, Dot } from './moment-messages.js';
 

@@ -1,6 +1,6 @@
 /** The light or dark theme. It follows the system setting until the user chooses one. */
 import { effect } from '@preact/signals';
-import { Button } from './basics.js';
+import { Button } from './controls.js';
 import { setting } from './hooks.js';
 import { kept } from './persisted-signal.js';
 

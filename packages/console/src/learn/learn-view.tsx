@@ -1,11 +1,12 @@
 /** The Learn view: a list of Paxos lessons, or the lesson selected by the URL. */
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect } from 'preact/hooks';
-import { Button, Help, Problem } from '../parts/basics.js';
-import { useAsyncTask } from '../parts/hooks.js';
+import { Button } from '../ui/controls.js';
+import { Help, Problem } from '../ui/text.js';
+import { useAsyncTask } from '../ui/hooks.js';
 import { directionOf, StepButtons, usePlayer } from '../protocol/player.js';
 import { hrefOf, route } from '../state/route.js';
-import { TryLive } from './partitions-view.js';
+import { TryLive } from './live-demo.js';
 import { type Lesson, lessons, loadLessons, type Moment, type Question } from './lesson.js';
 import { MomentView } from './moment-view.js';
 

@@ -1,7 +1,7 @@
 /** Tests how the console aggregates the last hour of metrics from all replicas. */
 import { test } from 'tap';
-import { curvesOf, fullAt, percentile, type ReplicaHour } from '../src/hour/hour.js';
-import { type PastProblem, pastProblems, told } from '../src/hour/incidents.js';
+import { curvesOf, fullAt, percentile, type ReplicaHour } from '../src/metrics/time-series.js';
+import { type PastProblem, pastProblems, told } from '../src/metrics/incidents.js';
 
 const HOUR_MS = 3_600_000;
 const NONE: ReplicaHour = {

@@ -1,5 +1,5 @@
 /** Merges the incidents that each replica observed, and describes them in sentences. Pure functions. */
-import { duration, shortTime } from '../parts/format.js';
+import { duration, shortTime } from '../ui/format.js';
 
 export interface PastProblem {
   readonly what: string;

@@ -1,0 +1,23 @@
+/** The author and reason fields, shared by the edit form and the restore form. */
+import type { Signal } from '@preact/signals';
+import { author } from '../api/call.js';
+import { tokenName } from '../state/session.js';
+import { Field } from '../ui/controls.js';
+
+/** Input fields for the author of a change and its reason, which the history records. */
+export function NoteFields({ reason }: { readonly reason: Signal<string> }) {
+  return (
+    <>
+      {tokenName.value === undefined && (
+        <label class="reason">
+          <span>Your name, for the history</span>
+          <Field autocomplete="name" text={author} />
+        </label>
+      )}
+      <label class="reason">
+        <span>Why? The history will say so.</span>
+        <Field text={reason} />
+      </label>
+    </>
+  );
+}

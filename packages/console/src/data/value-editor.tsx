@@ -1,0 +1,57 @@
+/** The text area in which a value is edited. */
+import { type Signal, useSignal } from '@preact/signals';
+import { useMemo } from 'preact/hooks';
+
+/** In a longer text field, the browser takes seconds per keystroke. */
+export const PART_LENGTH = 40_000;
+
+/** The text editor. A long text is edited one part at a time. */
+export function Editor({ text }: { readonly text: Signal<string> }) {
+  const parts = useMemo(
+    () => text.peek().match(new RegExp(`[^]{1,${PART_LENGTH}}.{0,1000}\\n?`, 'gu')) ?? [''],
+    [],
+  );
+  const partIndex = useSignal(0);
+  const find = (words: string): number =>
+    Math.max(
+      0,
+      parts.findIndex((part) => part.includes(words)),
+    );
+  return (
+    <>
+      {parts.length > 1 && (
+        <div class="actions">
+          <label>
+            Part{' '}
+            <input
+              type="number"
+              min={1}
+              max={parts.length}
+              value={partIndex.value + 1}
+              onChange={({ currentTarget: { value } }) =>
+                (partIndex.value = Math.min(parts.length, Math.max(1, Math.floor(Number(value)))) - 1)
+              }
+            />{' '}
+            of {parts.length}
+          </label>
+          <input
+            type="search"
+            aria-label="Go to the part with"
+            placeholder="Go to the part with…"
+            onInput={({ currentTarget }) => (partIndex.value = find(currentTarget.value))}
+          />
+        </div>
+      )}
+      <textarea
+        aria-label="Value"
+        rows={Math.min(24, (parts[partIndex.value] ?? '').split('\n').length + 3)}
+        spellcheck={false}
+        value={parts[partIndex.value]}
+        onInput={({ currentTarget }) => {
+          parts[partIndex.value] = currentTarget.value;
+          text.value = parts.join('');
+        }}
+      />
+    </>
+  );
+}

@@ -1,0 +1,78 @@
+/**
+ * Buttons that inject network partitions into a local test cluster, by link or by group, and the list of active
+ * partitions.
+ */
+import { useSignal } from '@preact/signals';
+import { useEffect } from 'preact/hooks';
+import { members } from '../state/cluster.js';
+import { injectFault, local, refreshLocalCluster } from '../state/local.js';
+import { Button } from '../ui/controls.js';
+import { useAsyncTask } from '../ui/hooks.js';
+import { Help, Problem } from '../ui/text.js';
+import { type Sides, cut } from './partitions.js';
+
+const POLL_MS = 1_000;
+
+/** Buttons that cut any network link, or isolate any group of replicas. */
+export function PartitionButtons({ ids }: { readonly ids: readonly number[] }) {
+  const { isBusy, problem, run } = useAsyncTask();
+  const group = useSignal<readonly number[]>([]);
+  const chosen = group.value.filter((id) => ids.includes(id));
+  const others = ids.filter((id) => !chosen.includes(id));
+  const toggle = (id: number): void => {
+    group.value = chosen.includes(id) ? chosen.filter((other) => other !== id) : [...chosen, id];
+  };
+  const button = (title: string, sides: Sides) => (
+    <Button
+      key={title}
+      disabled={isBusy.value || sides.some((side) => side.length === 0)}
+      onClick={() => run(() => cut(sides))}
+    >
+      {title}
+    </Button>
+  );
+  if (ids.length < 2) return null;
+  return (
+    <>
+      <div role="group" aria-label="Cut a link for 30 s">
+        <b>Cut a link</b>
+        {ids.flatMap((a) => ids.filter((b) => a < b).map((b) => button(`${a} – ${b}`, [[a], [b]])))}
+      </div>
+      <div role="group" aria-label="Cut a group off for 30 s">
+        <b>Cut a group</b>
+        {ids.map((id) => (
+          <label key={id}>
+            <input type="checkbox" checked={chosen.includes(id)} onChange={() => toggle(id)} /> {id}
+          </label>
+        ))}
+        {button('Cut off from the others', [chosen, others])}
+      </div>
+      <Help>What is cut here mends after 30 s, also when this page is closed.</Help>
+      <Problem text={problem.value} />
+    </>
+  );
+}
+
+/** Shows which links are currently cut, and for how much longer. */
+export function ActivePartitions() {
+  const { isBusy, problem, run } = useAsyncTask();
+  const cuts = local.value?.cuts ?? [];
+  const isAny = cuts.length > 0;
+  useEffect(() => {
+    if (!isAny) return undefined;
+    const timer = setInterval(() => void refreshLocalCluster(), POLL_MS);
+    return () => clearInterval(timer);
+  }, [isAny]);
+  if (!isAny || members.value.length === 0) return null;
+  const seconds = Math.ceil(Math.max(...cuts.map(({ endsInMs }) => endsInMs)) / 1000);
+  return (
+    <p class="cuts-now">
+      <span role="status">Cut: {cuts.map(({ between: [a, b] }) => `${a} – ${b}`).join(', ')}.</span> It mends
+      in {seconds} s.{' '}
+      <Button disabled={isBusy.value} onClick={() => run(() => injectFault({ do: 'mend' }))}>
+        Mend it now
+      </Button>
+      <Problem text={problem.value} />
+    </p>
+  );
+}

@@ -1,0 +1,5 @@
+/** A promise-based delay. */
+
+export function sleep(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}

@@ -1,0 +1,28 @@
+/**
+ * Saves the member list in the browser, so that a reloaded page can fail over if its own replica is unresponsive. The
+ * addresses are not secret.
+ */
+import type { Member } from '../api/types.js';
+import { kept } from '../ui/persisted-signal.js';
+
+interface SavedMembership {
+  readonly clusterId: string;
+  /** The replica that served the page. */
+  readonly servedBy: number;
+  readonly members: readonly Pick<Member, 'id' | 'address' | 'role'>[];
+}
+
+const savedReplicas = kept('kvd-replicas');
+
+export function savedMembership(): SavedMembership | null {
+  return JSON.parse(savedReplicas.peek() || 'null');
+}
+
+export function saveMembership(clusterId: string, servedBy: number, members: readonly Member[]): void {
+  const known: SavedMembership = {
+    clusterId,
+    servedBy,
+    members: members.map(({ id, address, role }) => ({ id, address, role })),
+  };
+  savedReplicas.value = JSON.stringify(known);
+}

@@ -1,0 +1,46 @@
+/** Form controls: button, text field, select and form. */
+import type { Signal } from '@preact/signals';
+import type { ComponentProps } from 'preact';
+
+/** A button that does not submit its form. */
+export function Button(props: ComponentProps<'button'>) {
+  return <button type="button" {...props} />;
+}
+
+/** A text input with two-way binding to a signal. */
+export function Field({ text, ...props }: { readonly text: Signal<string> } & ComponentProps<'input'>) {
+  return (
+    <input
+      type="text"
+      {...props}
+      value={text.value}
+      onInput={(event) => (text.value = event.currentTarget.value)}
+    />
+  );
+}
+
+interface SelectProps {
+  readonly options: readonly string[];
+  /** Called with the index of the selected option. */
+  readonly onChoice: (index: number) => void;
+  readonly label?: string;
+}
+
+export function Select({ options, onChoice, label }: SelectProps) {
+  return (
+    <select aria-label={label} onChange={(event) => onChoice(event.currentTarget.selectedIndex)}>
+      {options.map((option) => (
+        <option key={option}>{option}</option>
+      ))}
+    </select>
+  );
+}
+
+/** A form whose submission is handled by the page, without navigation. */
+export function Form({ onSend, ...props }: { readonly onSend: () => unknown } & ComponentProps<'form'>) {
+  const submit = (event: Event): void => {
+    event.preventDefault();
+    onSend();
+  };
+  return <form {...props} onSubmit={submit} />;
+}

@@ -1,0 +1,19 @@
+/** A small inline line chart. */
+
+/** A sparkline of the latest values. */
+export function Sparkline({ values, top }: { readonly values: readonly number[]; readonly top: number }) {
+  const width = 72;
+  const height = 20;
+  const highest = Math.max(top, ...values);
+  const points = values
+    .map(
+      (value, i) =>
+        `${(i / Math.max(1, values.length - 1)) * width},${height - (value / highest) * (height - 2) - 1}`,
+    )
+    .join(' ');
+  return (
+    <svg class="curve" viewBox={`0 0 ${width} ${height}`} width={width} height={height} aria-hidden="true">
+      <polyline points={points} />
+    </svg>
+  );
+}

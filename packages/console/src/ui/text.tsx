@@ -1,0 +1,53 @@
+/** Text components: terms with tooltips, error messages, empty states, help text and titles. */
+import type { ComponentChildren } from 'preact';
+
+/** The props of a component that has children. */
+export interface Parent {
+  readonly children: ComponentChildren;
+}
+
+/** A word with its explanation, which shows on hover, focus and touch. */
+export function Term({ children, help }: { readonly help: string } & Parent) {
+  return (
+    <span class="term" tabIndex={0} data-help={help}>
+      {children}
+      <span class="for-readers">: {help}</span>
+    </span>
+  );
+}
+
+export function Problem({ text }: { readonly text: string }) {
+  return text === '' ? null : (
+    <p class="problem" role="alert">
+      {text}
+    </p>
+  );
+}
+
+export function Empty({ children }: Parent) {
+  return <p class="empty">{children}</p>;
+}
+
+/** Help text in a muted color. */
+export function Help({ children }: Parent) {
+  return <p class="help">{children}</p>;
+}
+
+/** Preformatted text. It may scroll, so it is focusable by keyboard. */
+export function Verbatim({ kind = '', children }: { readonly kind?: string } & Parent) {
+  return (
+    <pre tabIndex={0} class={`value ${kind}`}>
+      {children}
+    </pre>
+  );
+}
+
+/** The title of a side panel, with its Close link. */
+export function SideTitle({ back, children }: { readonly back: string } & Parent) {
+  return (
+    <header class="title">
+      <h2>{children}</h2>
+      <a href={back}>Close</a>
+    </header>
+  );
+}
