@@ -1,6 +1,12 @@
 /** @kvd/state: the deterministic state machine, and how its state is stored, read and snapshotted. */
 export { describeLoggedCommand } from './apply/apply-errors.js';
 export { type Decoded, decodeSlot, type PlainCommand } from './apply/batches.js';
+export { CommandDispatcher } from './apply/command-dispatcher.js';
+export { RevisionCommitter } from './apply/revision-committer.js';
+export { SlotApplier } from './apply/slot-applier.js';
+export { KvCommands } from './kv/apply-kv.js';
+export { LeaseCommands } from './lease/apply-lease.js';
+export { QueueTimerCommands } from './queue/apply-queue-timers.js';
 export { applyOffline, BackgroundFlush, flushOffline } from './apply/offline.js';
 export { compacted, StateModel } from './apply/state-model.js';
 export { RightsTable } from './auth/auth-table.js';

@@ -1,5 +1,5 @@
 /**
- * The key-value state machine. Slots are applied in memory (apply/state-model.ts); this class decides when changes are
+ * The key-value state machine. Slots are applied in memory (apply/slot-applier.ts); this class decides when changes are
  * flushed to disk, and loads them again.
  *
  * The on-disk state advances from the end of one slot to the end of a later one in a single synced batch, or is
@@ -68,6 +68,8 @@ import { asApplyError } from './apply/apply-errors.js';
 import { readsRanges } from './apply/batches.js';
 import { journalsPage } from './journal/journal-table.js';
 import { StateModel } from './apply/state-model.js';
+import { SlotApplier } from './apply/slot-applier.js';
+import { authReport } from './auth/auth-report.js';
 import { SlotPreparer } from './apply/preparation.js';
 import type { RightsTable } from './auth/auth-table.js';
 import { type KeyChange, keyChangesAt, type KeyChangesQuery } from './history/key-changes.js';
@@ -107,7 +109,8 @@ export class KvState implements StateMachine {
 
   private readonly queue = new SerialQueue();
   private readonly preparation = new SlotPreparer();
-  private model: StateModel;
+  model: StateModel;
+  slotApplier: SlotApplier;
   /** Number of the last flush written. */
   private flush: number;
   private lastGeneration: number;
@@ -131,6 +134,7 @@ export class KvState implements StateMachine {
     private readonly options: KvStateOptions = DEFAULT_STATE_OPTIONS,
   ) {
     this.model = new StateModel(store, loaded, options);
+    this.slotApplier = new SlotApplier(this.model, options);
     this.flush = loaded.flush;
     this.lastGeneration = loaded.lastGeneration;
     this.diskHead = loaded.head;
@@ -215,7 +219,7 @@ export class KvState implements StateMachine {
   }
 
   foresee(command: Uint8Array, done: (refusal: CommandResult | null) => void): void {
-    this.preparation.foresee(this.model, command, done);
+    this.preparation.foresee(this.slotApplier.commands, command, done);
   }
 
   /** @param lastRevision skips the commands after the one that created this revision. Replicas never pass it. */
@@ -225,10 +229,14 @@ export class KvState implements StateMachine {
     if (this.broken !== null) throw this.broken;
     const { batch, ranges } = this.preparation.take(value);
     try {
-      return this.model.apply(slot, value, batch, ranges, lastRevision);
+      return this.slotApplier.apply(slot, value, batch, ranges, lastRevision);
     } catch (thrown) {
       // A record is corrupt, or apply has a bug. The slot may be partially applied, so it must not be flushed.
-      const error = asApplyError(thrown, { slot, value, index: this.model.commandIndex }, this.model.rights);
+      const error = asApplyError(
+        thrown,
+        { slot, value, index: this.slotApplier.commandIndex },
+        this.model.rights,
+      );
       this.broken = asStoreError(error);
       throw error;
     }
@@ -327,7 +335,7 @@ export class KvState implements StateMachine {
   }
 
   auth(token: TokenId, wallMs: number, list: boolean): AuthReport {
-    return this.model.report(token, wallMs, list);
+    return authReport(this.model, token, wallMs, list);
   }
 
   get hasLeases(): boolean {
@@ -474,6 +482,7 @@ export class KvState implements StateMachine {
 
   private adopt(loaded: LoadedState): void {
     this.model = new StateModel(this.store, loaded, this.options);
+    this.slotApplier = new SlotApplier(this.model, this.options);
     this.preparation.clear();
     this.model.space.watchRevisions(this.watched);
     this.diskHead = loaded.head;

@@ -4,9 +4,9 @@ import { fileURLToPath } from 'node:url';
 
 if (/\/bin\/(kvd|kvctl)$/.test(process.argv[1] ?? '')) {
   const store = fileURLToPath(import.meta.resolve('@kvd/state'));
-  const { StateModel } = await import(new URL('apply/state-model.js', `file://${store}`).href);
-  const mutate = Reflect.get(StateModel.prototype, 'mutate');
-  StateModel.prototype.mutate = function (command, ...rest) {
+  const { CommandDispatcher } = await import(new URL('apply/command-dispatcher.js', `file://${store}`).href);
+  const mutate = Reflect.get(CommandDispatcher.prototype, 'mutate');
+  CommandDispatcher.prototype.mutate = function (command, ...rest) {
     const result = mutate.call(this, command, ...rest);
     const writes = command.type === 'txn' ? command.success : [command];
     const poison = writes.find(

@@ -4,9 +4,9 @@ import { fileURLToPath } from 'node:url';
 
 if (process.argv[1]?.endsWith('/bin/kvd')) {
   const store = fileURLToPath(import.meta.resolve('@kvd/state'));
-  const { StateModel } = await import(new URL('apply/state-model.js', `file://${store}`).href);
-  const txn = Reflect.get(StateModel.prototype, 'txn');
-  StateModel.prototype.txn = function (command, ...rest) {
+  const { KvCommands } = await import(new URL('kv/apply-kv.js', `file://${store}`).href);
+  const txn = Reflect.get(KvCommands.prototype, 'txn');
+  KvCommands.prototype.txn = function (command, ...rest) {
     const compares = command.compares.filter(({ target }) => target !== 'create-revision');
     return txn.call(this, { ...command, compares }, ...rest);
   };

@@ -11,7 +11,7 @@ import { type Test, test } from 'tap';
 import { ArchiveDirectory, baseName } from '../../src/archive/archive-directory.js';
 import { BackupWriter } from '../../src/backup/backup-writer.js';
 import { bringBack, checkArchive, maintainArchive } from '../../src/archive/archive.js';
-import { createMemoryState, type KvState, StateModel, type StateSnapshot } from '@kvd/state';
+import { createMemoryState, type KvState, KvCommands, type StateSnapshot } from '@kvd/state';
 import { encodeLogItem, type LogItem } from '../../src/archive/log-format.js';
 import { lockArchive } from '../../src/archive/archive-lock.js';
 import { SegmentBuilder } from '../../src/archive/segments.js';
@@ -347,9 +347,9 @@ test('an entry that fails to apply is reported, and every revision before its sl
   await followed.do(5, HOUR + 2, [put('c', '1'), del('a')]);
   followed.mark();
   await followed.save(HOUR + 3);
-  const original: unknown = Reflect.get(StateModel.prototype, 'delete');
-  t.teardown(() => Reflect.set(StateModel.prototype, 'delete', original));
-  Reflect.set(StateModel.prototype, 'delete', () => {
+  const original: unknown = Reflect.get(KvCommands.prototype, 'delete');
+  t.teardown(() => Reflect.set(KvCommands.prototype, 'delete', original));
+  Reflect.set(KvCommands.prototype, 'delete', () => {
     throw new TypeError('planted');
   });
   const message = /command 3:1 \(delete\) threw TypeError.*--revision 2/;

@@ -5,7 +5,16 @@ import { ApplyError } from '@kvd/replica';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { openDirectory } from '@kvd/directory';
-import { createMemoryState, type KvState, StateModel, WriteBack } from '@kvd/state';
+import {
+  CommandDispatcher,
+  createMemoryState,
+  KvCommands,
+  type KvState,
+  QueueTimerCommands,
+  SlotApplier,
+  type StateModel,
+  WriteBack,
+} from '@kvd/state';
 import { openRecovery, type Recovery } from '../../src/recover/recovery.js';
 import type { SkipRequest } from '../../src/recover/skipped-commands.js';
 import { StoreError } from '@kvd/storage';
@@ -30,19 +39,25 @@ const SESSION = 2 * 65_536;
 const numbered = (sequence: number) => ({ session: SESSION, sequence, lowestUnanswered: 1 });
 
 /** Until the test ends, `check` runs after each call of this method of the state machine, and may throw. */
-function plant(t: Test, method: string, check: (model: StateModel, argument: unknown) => void): void {
-  const original = Reflect.get(StateModel.prototype, method) as (...args: unknown[]) => unknown;
-  Reflect.set(StateModel.prototype, method, function (this: StateModel, ...args: unknown[]) {
+function plant<T extends { readonly model: StateModel }>(
+  t: Test,
+  { prototype }: { readonly prototype: T },
+  method: keyof T,
+  check: (model: StateModel, argument: unknown) => void,
+): void {
+  const original = prototype[method] as (...args: unknown[]) => unknown;
+  Reflect.set(prototype, method, function (this: T, ...args: unknown[]) {
     const result = original.apply(this, args);
-    check(this, args[0]);
+    check(this.model, args[0]);
     return result;
   });
-  t.teardown(() => Reflect.set(StateModel.prototype, method, original));
+  t.teardown(() => Reflect.set(prototype, method, original));
 }
 
 function plantInPut(t: Test, error: Error = new RangeError('planted')): void {
-  plant(t, 'put', (_, key) => {
-    if (text(key as Uint8Array).startsWith('poison')) throw error;
+  plant(t, KvCommands, 'put', (_, command) => {
+    const { key } = command as { readonly key: Uint8Array };
+    if (text(key).startsWith('poison')) throw error;
   });
 }
 
@@ -156,7 +171,7 @@ test('with authentication enabled, the idempotency key is fenced for the token t
 });
 
 test('a failure at the end of a batch is traced to the command that causes it', async (t) => {
-  plant(t, 'chain', (model) => {
+  plant(t, SlotApplier, 'updateRunningHash', (model) => {
     if (model.space.lookup('poison') !== null) throw new Error('planted');
   });
   const directory = await directoryWith(t, [
@@ -182,7 +197,7 @@ test('a failure while the ranges of a batch are read is a bug, and is traced to 
 });
 
 test('a failure in advancing the clock loses no command', async (t) => {
-  plant(t, 'advanceClock', (_, clusterMs) => {
+  plant(t, SlotApplier, 'advanceClock', (_, clusterMs) => {
     if (clusterMs === 666) throw new Error('planted');
   });
   const directory = await directoryWith(t, [
@@ -197,7 +212,7 @@ test('a failure in advancing the clock loses no command', async (t) => {
 
 test('a slot that fails no matter what is skipped is reported as such', async (t) => {
   const directory = await directoryWith(t, [batch([put('a', '1')])]);
-  plant(t, 'chain', () => {
+  plant(t, SlotApplier, 'updateRunningHash', () => {
     throw new Error('planted');
   });
   await t.rejects(recover(t, directory, 'failing'), {
@@ -208,7 +223,7 @@ test('a slot that fails no matter what is skipped is reported as such', async (t
 
 test('a failing queue timer command reports its schedule key, and deleting that key removes the cause', async (t) => {
   const schedule = 'kvd/queue/team/schedule/nightly';
-  plant(t, 'tendQueues', (model) => {
+  plant(t, QueueTimerCommands, 'run', (model) => {
     if (model.space.lookup(schedule) !== null) throw new RangeError('planted');
   });
   const tend: Command = {
@@ -256,7 +271,7 @@ test('a disk failure during apply is not an apply failure, and is never skipped'
 
 test('a failure report contains neither values nor token ids, and nothing is flushed after the failure', async (t) => {
   const token = 'ab'.repeat(16);
-  plant(t, 'runPlain', () => void JSON.parse('{"password": hunter2}'));
+  plant(t, CommandDispatcher, 'runPlain', () => void JSON.parse('{"password": hunter2}'));
   for (const command of [
     put('a', 'hunter2'),
     { type: 'token-rotate', origin: NO_ORIGIN, name: 'ann', token } as const,

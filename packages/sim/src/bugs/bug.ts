@@ -3,7 +3,7 @@
  * public extension points for this: `Rules`, and the methods of their components. The store has none, so the private
  * members that bugs use are declared here.
  */
-import type { CommandResult, LeaseId, TxnCommand } from '@kvd/protocol';
+import type { LeaseId } from '@kvd/protocol';
 import type { KvState } from '@kvd/state';
 import type { ReplicaOverrides } from '../overrides.js';
 
@@ -66,12 +66,6 @@ export interface StateInternals {
   writeHead(head: { readonly appliedThrough: number }, ops: unknown, done: Done): void;
 }
 
-/** The keys of a range. */
-interface Keys {
-  readonly keys: readonly string[];
-  with(changes: readonly (readonly [key: string, record: null])[]): Keys;
-}
-
 export interface ModelInternals {
   clusterMs: number;
   readonly level: number;
@@ -79,7 +73,6 @@ export interface ModelInternals {
   readonly compactRevision: number;
   readonly leases: { readonly leases: Map<LeaseId, unknown> };
   readonly judge: { refusalOfCommand(): null };
-  readonly dealer: unknown;
   readonly rights: { readonly accounts: unknown };
   readonly journals: { readonly journals: Map<string, object> };
   readonly sessions: {
@@ -87,21 +80,8 @@ export interface ModelInternals {
     store(): void;
     forget(session: object, sequence: number): void;
   };
-  readonly once: Pick<ModelInternals, 'sessions'> & {
-    mutateOnce(command: TxnCommand, ...rest: unknown[]): CommandResult;
-    outcome(session: number, sequence: number, ...rest: unknown[]): CommandResult;
-  };
-  isOvertaken(): boolean;
   levelAt(): number;
   compactRevisionOf(range: { readonly from: string }): number;
-  expireLease(...args: unknown[]): void;
-  grantLease(command: { readonly id?: bigint }, ...rest: unknown[]): CommandResult;
-  txn(command: TxnCommand, ...rest: unknown[]): CommandResult;
-  live(...args: unknown[]): (range: object) => Keys | CommandResult;
-  commit(
-    changes: readonly ({ readonly key: string; readonly after: unknown } | Keys)[],
-    note: unknown,
-  ): number;
 }
 
 export const insideOf = (state: KvState): StateInternals => state as unknown as StateInternals;

@@ -2,7 +2,7 @@
  * Planted bugs in the data model: leases, watches, compaction, their handling in snapshots, transactions and outcomes.
  */
 import { leaseNumber } from '@kvd/protocol';
-import type { KvState } from '@kvd/state';
+import type { CommandDispatcher, KvState } from '@kvd/state';
 import { afterInstall } from '../machine/observed-storage.js';
 import type { ReplicaOverrides } from '../overrides.js';
 import {
@@ -17,10 +17,16 @@ import {
 
 /** The scenario that exposes most of these bugs. */
 const scenario = 'data-model';
-const onceOf = (state: KvState): ModelInternals['once'] => modelOf(state).once;
+interface Once
+  extends Pick<ModelInternals, 'sessions'>,
+    Pick<CommandDispatcher['once'], 'mutateOnce' | 'outcome'> {}
+const commandsOf = (state: KvState): CommandDispatcher => state.slotApplier.commands;
+const onceOf = (state: KvState): Once => commandsOf(state).once as unknown as Once;
+const kvCommandsOf = (state: KvState) => commandsOf(state).kv;
+const leaseCommandsOf = (state: KvState) => commandsOf(state).leases;
 const EPOCH_MS = 1_700_000_000_000;
 
-function forget({ sessions }: ModelInternals['once'], id: number, sequence: number): void {
+function forget({ sessions }: Once, id: number, sequence: number): void {
   const session = sessions.sessions.get(id);
   if (session !== undefined) sessions.forget(session, sequence);
 }
@@ -39,7 +45,11 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'the batch of an overtaken leader is carried out if it is chosen later',
     scenario: 'two-leaders',
     seed: 7,
-    ...inClass(modelOf, 'isOvertaken', () => () => false),
+    ...inClass(
+      (state: KvState) => state.slotApplier,
+      'isOvertaken',
+      () => () => false,
+    ),
   },
   {
     name: 'wall-clock-leases',
@@ -58,7 +68,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'expire-unseen',
     title: 'apply ends the leases that the leader names without checking that they are due',
     scenario,
-    ...inClass(modelOf, 'expireLease', (expireLease, model) => (...args) => {
+    ...inClass(leaseCommandsOf, 'expire', (expireLease, { model }) => (...args) => {
       const { clusterMs } = model;
       model.clusterMs = Number.MAX_SAFE_INTEGER;
       expireLease(...args);
@@ -189,7 +199,7 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'a transaction that fails does the operations before the one that failed',
     scenario,
     seed: 25,
-    ...inClass(modelOf, 'txn', (txn) => (command, ...rest) => {
+    ...inClass(kvCommandsOf, 'txn', (txn) => (command, ...rest) => {
       const result = txn(command, ...rest);
       if (result.type === 'error')
         txn(
@@ -224,7 +234,7 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'a compare of a range looks at the first key alone',
     scenario,
     seed: 13,
-    ...inClass(modelOf, 'live', (live) => (...args) => {
+    ...inClass(kvCommandsOf, 'liveKeysResolver', (live) => (...args) => {
       const liveIn = live(...args);
       return (range) => {
         const found = liveIn(range);
@@ -238,7 +248,8 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'a client gets a lease with the id that it chose, though somebody has it',
     scenario,
     seed: 9,
-    ...inClass(modelOf, 'grantLease', (grantLease, { leases }) => (command, ...rest) => {
+    ...inClass(leaseCommandsOf, 'grant', (grantLease, { model }) => (command, ...rest) => {
+      const { leases } = model as unknown as ModelInternals;
       if (command.id !== undefined) leases.leases.delete(leaseNumber(command.id));
       return grantLease(command, ...rest);
     }),
@@ -248,17 +259,23 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'a journal whose entries are deleted begins anew',
     scenario,
     seed: 16,
-    ...inClass(modelOf, 'commit', (commit, { journals: { journals } }) => (changes, note) => {
-      for (const change of changes) {
-        const keys = 'keys' in change ? change.keys : change.after === null ? [change.key] : [];
-        for (const key of keys) {
-          const prefix = key.slice(0, key.lastIndexOf('/') + 1);
-          const journal = journals.get(prefix);
-          if (journal !== undefined) journals.set(prefix, { ...journal, last: 0 });
-        }
-      }
-      return commit(changes, note);
-    }),
+    ...inClass(
+      (state: KvState) => commandsOf(state).committer,
+      'commit',
+      (commit, { model }) =>
+        (changes, note) => {
+          const { journals } = (model as unknown as ModelInternals).journals;
+          for (const change of changes) {
+            const keys = 'keys' in change ? change.keys : change.after === null ? [change.key] : [];
+            for (const key of keys) {
+              const prefix = key.slice(0, key.lastIndexOf('/') + 1);
+              const journal = journals.get(prefix);
+              if (journal !== undefined) journals.set(prefix, { ...journal, last: 0 });
+            }
+          }
+          return commit(changes, note);
+        },
+    ),
   },
   {
     name: 'answer-before-apply',

@@ -3,7 +3,7 @@
  * transitions.
  */
 import type { KvState } from '@kvd/state';
-import { type Bug, inClass, modelOf } from './bug.js';
+import { type Bug, inClass } from './bug.js';
 
 // The private members of the state machine that these bugs use.
 
@@ -33,7 +33,8 @@ interface DispatcherInternals {
   settle(changes: readonly { readonly key: string }[], moment: unknown, settlement: object): unknown;
 }
 
-const dispatcherOf = (state: KvState): DispatcherInternals => modelOf(state).dealer as DispatcherInternals;
+const dispatcherOf = (state: KvState): DispatcherInternals =>
+  state.slotApplier.commands.committer.jobDispatcher as unknown as DispatcherInternals;
 const scenario = 'data-model';
 
 export const JOB_BUGS: readonly Bug[] = [

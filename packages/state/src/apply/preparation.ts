@@ -25,6 +25,7 @@ import {
   type PreparedRanges,
   rangesPerSlotMax,
 } from '../kv/delete-ranges.js';
+import type { CommandDispatcher } from './command-dispatcher.js';
 import type { StateModel } from './state-model.js';
 import { RangePrefetcher } from '../kv/prefetch.js';
 
@@ -97,13 +98,18 @@ export class SlotPreparer {
    * Prefetches the ranges of a command before it is proposed. `done` receives the error that the command would
    * currently get, or null if there is none.
    */
-  foresee(model: StateModel, command: Uint8Array, done: (refusal: CommandResult | null) => void): void {
+  foresee(
+    commands: CommandDispatcher,
+    command: Uint8Array,
+    done: (refusal: CommandResult | null) => void,
+  ): void {
+    const { model } = commands;
     const decoded = decode(command);
     const owner = model.rights.ownerOf(splitToken(command).token);
-    if (model.once.isAnswered(decoded, owner)) return model.store.defer(() => done(null));
+    if (commands.once.isAnswered(decoded, owner)) return model.store.defer(() => done(null));
     this.foresight.read(model, groupsOf(plainOf(decoded)), (error, disk) => {
       try {
-        done(error !== null || disk === null ? null : model.refusalOf(decoded, { ...NO_RANGES, disk }));
+        done(error !== null || disk === null ? null : commands.kv.dryRun(decoded, { ...NO_RANGES, disk }));
       } catch {
         // A record is corrupt. Apply will also encounter it and report it.
         done(null);

@@ -1,115 +1,126 @@
 /** Applies the leader's `tend-queues` command: runs the schedules that are due, and fires the queue timers. */
 import {
-  type Command,
   type CommandResult,
+  type Enqueue,
   NO_ORIGIN,
   type SkipReason,
   type TxnOperation,
 } from '@kvd/protocol';
 import { DONE, type Failure } from '../apply/batches.js';
-import type { KeySpace } from '../kv/key-space.js';
+import { type CommandContext, type CommandOf, systemNote } from '../apply/command-context.js';
+import type { RevisionCommitter } from '../apply/revision-committer.js';
+import type { StateModel } from '../apply/state-model.js';
 import type { RightsTable } from '../auth/auth-table.js';
-import { isFailure, runTxn, type TxnEvaluationContext, type TxnEvaluation } from '../kv/txn.js';
+import type { KvCommands } from '../kv/apply-kv.js';
 import type { Change } from '../kv/kv-record.js';
+import { isFailure, runTxn, type TxnEvaluation, type TxnEvaluationContext } from '../kv/txn.js';
 import type { DispatchTriggers } from './job-dispatcher.js';
+import type { QueueIndex } from './queue-index.js';
 import { asText } from './queue-keys.js';
-import type { QueueTable } from './queue-table.js';
-import { isTooLarge, scheduledRunOf, type ScheduledRun } from './schedules.js';
+import { isTooLarge, type ScheduledRun, scheduledRunOf } from './schedules.js';
 
-type QueueTimersCommand = Extract<Command, { readonly type: 'tend-queues' }>;
+/** The reason that the history shows for these revisions. It is replicated, so the text must never change. */
+const QUEUE_TIMERS_REASON = 'time has come for jobs';
 
-export interface QueueTimersContext {
-  readonly space: KeySpace;
-  readonly queues: QueueTable;
-  readonly rights: RightsTable;
-  readonly clusterMs: number;
-  readonly wallMs: number;
-  /** The context for one transaction. */
-  txnCall(): TxnEvaluationContext;
-  /** Commits the changes, and those that follow from them, as one revision, unless nothing changes. */
-  commit(changes: readonly Change[], settlement: DispatchTriggers): void;
-}
+export class QueueTimerCommands {
+  constructor(
+    readonly model: StateModel,
+    private readonly committer: RevisionCommitter,
+    private readonly kv: KvCommands,
+  ) {}
 
-export function applyQueueTimers(command: QueueTimersCommand, context: QueueTimersContext): CommandResult {
-  const { space, queues, wallMs } = context;
-  const due = () => command.queues.flatMap((name) => queues.get(asText(name)) ?? []);
-  if (queues.isStrict) {
+  run(command: CommandOf<'tend-queues'>, call: CommandContext): CommandResult {
+    const { space, queues } = this.model;
+    if (!queues.isStrict) return this.runInOneRevision(command, call);
     // Each run is its own revision, so that a failing run does not block the others.
     for (const time of command.times) {
-      const run = scheduledRunOf(time, queues, space, wallMs);
-      if (run !== null) runSchedule(run, context);
+      const run = scheduledRunOf(time, queues, space, call.wallMs);
+      if (run !== null) this.runSchedule(run, call);
     }
-    context.commit([], { due: due() });
+    this.commit([], { due: this.queuesNamedBy(command) }, call);
     return DONE;
   }
-  const runs = command.times.flatMap((time) => scheduledRunOf(time, queues, space, wallMs) ?? []);
-  const call = context.txnCall();
-  const done = transact(
-    space,
-    runs.flatMap((run) => [run.advance(), ...(run.job === null ? [] : [run.job])]),
-    call,
-  );
-  if (isFailure(done)) return done;
-  call.numbers.commit(context.clusterMs);
-  context.commit(done.changes as readonly Change[], { due: due() });
-  return DONE;
-}
 
-/**
- * The schedule always advances to its next run time. If its job cannot be added, the reason is stored in its record.
- */
-function runSchedule(run: ScheduledRun, context: QueueTimersContext): void {
-  const skipped = run.job === null ? undefined : addJob(run, run.job, context);
-  if (skipped === null) return;
-  const call = { ...context.txnCall(), accountFor: () => run.accounts[0] };
-  const done = transact(context.space, [run.advance(skipped)], call);
-  if (!isFailure(done)) context.commit(done.changes as readonly Change[], {});
-}
+  /** Below STRICT_QUEUES_LEVEL, as in release 0.4.0: all schedules and timers share one revision, or fail together. */
+  private runInOneRevision(command: CommandOf<'tend-queues'>, call: CommandContext): CommandResult {
+    const { space, queues, clusterMs } = this.model;
+    const runs = command.times.flatMap((time) => scheduledRunOf(time, queues, space, call.wallMs) ?? []);
+    const operations = runs.flatMap((run) => [run.advance(), ...(run.job === null ? [] : [run.job])]);
+    const context = this.kv.txnContext(call);
+    const evaluation = this.evaluate(operations, context);
+    if (isFailure(evaluation)) return evaluation;
+    context.numbers.commit(clusterMs);
+    this.commit(evaluation.changes, { due: this.queuesNamedBy(command) }, call);
+    return DONE;
+  }
 
-/**
- * Adds the job and advances the schedule in one revision. Returns null on success, otherwise the reason why it did
- * neither.
- */
-function addJob(
-  run: ScheduledRun,
-  job: NonNullable<ScheduledRun['job']>,
-  context: QueueTimersContext,
-): SkipReason | null {
-  const { space, rights } = context;
-  if (isTooLarge(job)) return 'data-too-large';
-  const account = payingAccount(run, rights);
-  const advance = run.advance();
-  const isSchedule = (key: Uint8Array): boolean => 'key' in advance && key === advance.key;
-  const call = {
-    ...context.txnCall(),
-    accountFor: (key: Uint8Array) => (isSchedule(key) ? run.accounts[0] : account),
-  };
-  const done = transact(space, [advance, job], call);
-  if (isFailure(done)) return 'too-many-queues';
-  const payer = rights.enabled ? rights.askerOfAccount(account) : null;
-  if (payer !== null && rights.accounts.refusalOf(payer, done.changes, call.level) !== null)
-    return 'quota-exceeded';
-  call.numbers.commit(context.clusterMs);
-  context.commit(done.changes as readonly Change[], { replaced: done.replaced });
-  return null;
+  /** The schedule always advances to its next run time. If its job cannot be added, the reason is stored in its record. */
+  private runSchedule(run: ScheduledRun, call: CommandContext): void {
+    if (run.job === null) return this.advanceWithoutJob(run, undefined, call);
+    const skipReason = this.advanceWithJob(run, run.job, call);
+    if (skipReason !== null) this.advanceWithoutJob(run, skipReason, call);
+  }
+
+  private advanceWithoutJob(
+    run: ScheduledRun,
+    skipReason: SkipReason | undefined,
+    call: CommandContext,
+  ): void {
+    const context = { ...this.kv.txnContext(call), accountFor: () => run.accounts.schedule };
+    const evaluation = this.evaluate([run.advance(skipReason)], context);
+    if (!isFailure(evaluation)) this.commit(evaluation.changes, {}, call);
+  }
+
+  /** Adds the job and advances the schedule in one revision. Returns null on success, otherwise why it did neither. */
+  private advanceWithJob(run: ScheduledRun, job: Enqueue, call: CommandContext): SkipReason | null {
+    const { rights, clusterMs } = this.model;
+    if (isTooLarge(job)) return 'data-too-large';
+    const account = payingAccount(run, rights);
+    const advance = run.advance();
+    const isSchedule = (key: Uint8Array): boolean => 'key' in advance && key === advance.key;
+    const context = {
+      ...this.kv.txnContext(call),
+      accountFor: (key: Uint8Array) => (isSchedule(key) ? run.accounts.schedule : account),
+    };
+    const evaluation = this.evaluate([advance, job], context);
+    if (isFailure(evaluation)) return 'too-many-queues';
+    const payer = rights.enabled ? rights.askerOfAccount(account) : null;
+    if (payer !== null && rights.accounts.refusalOf(payer, evaluation.changes, context.level) !== null)
+      return 'quota-exceeded';
+    context.numbers.commit(clusterMs);
+    this.commit(evaluation.changes, { replaced: evaluation.replaced }, call);
+    return null;
+  }
+
+  private queuesNamedBy(command: CommandOf<'tend-queues'>): readonly QueueIndex[] {
+    return command.queues.flatMap((name) => this.model.queues.get(asText(name)) ?? []);
+  }
+
+  private evaluate(success: readonly TxnOperation[], context: TxnEvaluationContext): TxnEvaluation | Failure {
+    return runTxn(
+      this.model.space,
+      { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] },
+      context,
+    );
+  }
+
+  /** Commits the changes, and those that follow from them, as one revision, unless nothing changes. */
+  private commit(changes: TxnEvaluation['changes'], triggers: DispatchTriggers, call: CommandContext): void {
+    const note = systemNote(this.model, call, QUEUE_TIMERS_REASON);
+    // Schedules delete no ranges, so there are no bulk deletions among the changes.
+    const all = this.committer.withQueueChanges(changes as readonly Change[], note, triggers);
+    if (all.length > 0) this.model.space.commit(all, note);
+  }
 }
 
 /**
  * Jobs count against the quota of the token that wrote the schedule. If another token has written its data since, a
  * token with a quota is preferred, so that neither can evade its quota through the other's schedule.
  */
-function payingAccount({ accounts }: ScheduledRun, rights: RightsTable): number {
+function payingAccount({ accounts: { schedule, data } }: ScheduledRun, rights: RightsTable): number {
   const hasQuota = (account: number): boolean => {
     const quota = rights.askerOfAccount(account)?.quota;
     return quota !== undefined && quota.maxKeys + quota.maxBytes > 0;
   };
-  return accounts.find(hasQuota) ?? accounts.find((account) => account !== 0) ?? 0;
-}
-
-function transact(
-  space: KeySpace,
-  success: readonly TxnOperation[],
-  call: TxnEvaluationContext,
-): TxnEvaluation | Failure {
-  return runTxn(space, { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] }, call);
+  return [schedule, data].find(hasQuota) ?? (schedule === 0 ? data : schedule);
 }

@@ -35,15 +35,15 @@ export class QueueTable {
   }
 
   /** Must be called before each slot is applied. Reindexes the keys whose meaning changes with the cluster version. */
-  enterLevel(level: number, lookup: (key: string) => KvRecord | null): void {
+  enterLevel(level: number, keys: { lookup(key: string): KvRecord | null }): void {
     if (this.versioned === null) return;
     const isStrict = level >= STRICT_QUEUES_LEVEL;
     if (isStrict !== this.isStrict) {
-      const keys = [...new Set([...this.versioned].flatMap(withAliased))].sort();
-      for (const key of keys) this.note(key, null);
+      const affected = [...new Set([...this.versioned].flatMap(withAliased))].sort();
+      for (const key of affected) this.note(key, null);
       this.isStrict = isStrict;
-      for (const key of keys) {
-        const record = lookup(key);
+      for (const key of affected) {
+        const record = keys.lookup(key);
         if (record !== null) this.note(key, record);
       }
     }

@@ -31,7 +31,7 @@ export interface ScheduledRun {
    */
   readonly job: Enqueue | null;
   /** The quota accounts of the keys `schedule/ID` and `scheduled/ID`. */
-  readonly accounts: readonly [schedule: number, data: number];
+  readonly accounts: { readonly schedule: number; readonly data: number };
   /** Returns the put that stores the next run time. `skipped` is the reason why the job was not added. */
   advance(skipped?: SkipReason): TxnOperation;
 }
@@ -71,7 +71,10 @@ export function scheduledRunOf(
     const value = table.isStrict ? text : (canonicalJson(text) as string);
     return op.put(`kvd/queue/${name}/schedule/${id}`, value, { keepLease: true });
   };
-  const accounts = [record === null ? 0 : accountOf(record), data === null ? 0 : accountOf(data)] as const;
+  const accounts = {
+    schedule: record === null ? 0 : accountOf(record),
+    data: data === null ? 0 : accountOf(data),
+  };
   return { job: isRun ? job : null, accounts, advance };
 }
 

@@ -1,10 +1,9 @@
 /**
  * Exactly-once execution. Deduplicates commands by session sequence number or by Idempotency-Key, so that a command
  * takes effect once no matter how often it appears in the log. Also answers queries for a command's outcome (PROTOCOL,
- * "Exactly once"). The commands themselves are executed in state-model.ts.
+ * "Exactly once"). The commands themselves are run by command-dispatcher.ts.
  */
 import {
-  type Principal,
   type ClusterMs,
   type Command,
   type CommandResult,
@@ -13,11 +12,10 @@ import {
   type SessionId,
 } from '@kvd/protocol';
 import { type Decoded, DONE, errorResult } from '../apply/batches.js';
-import type { PreparedRanges, SlotTally } from '../kv/delete-ranges.js';
+import type { CommandContext } from '../apply/command-context.js';
 import type { IdempotencyTable } from './idempotency-table.js';
 import type { RightsTable } from '../auth/auth-table.js';
 import { largeBytesOf, type Session, type SessionTable } from './session-table.js';
-import type { QuotaOwner } from '../auth/quota-owner.js';
 
 /**
  * Stored in place of a result after a client queries the outcome of an operation that was never applied. No command
@@ -35,25 +33,6 @@ const SKIPPED = errorResult(
 );
 
 export type Mutation = Extract<Command, { readonly origin: Origin }>;
-
-/** The context in which a command runs. */
-export interface CommandContext {
-  /** A number that identifies the slot and the command's index in its batch. */
-  readonly position: number;
-  readonly wallMs: number;
-  readonly ranges: PreparedRanges;
-  readonly inSlot: SlotTally;
-  readonly idempotencyKey: Uint8Array;
-  /** The name of the requesting token. Empty if the request had no token. */
-  readonly asker: string;
-  readonly isAdmin: boolean;
-  /** The token whose quota is charged for the keys written, or null if there is none. */
-  readonly writer: Principal | null;
-  /** The owner of the requesting token, used to decide whether it may acquire more resources. */
-  readonly taker: QuotaOwner;
-  readonly principal: string;
-  readonly reason: string;
-}
 
 /** Executes the commands. */
 interface CommandExecutor {

@@ -1,0 +1,158 @@
+/** Routes each command to the feature that implements it. Add a new command here. */
+import type { CommandResult } from '@kvd/protocol';
+import { applyAuthCommand, revokeToken } from '../auth/apply-auth.js';
+import { compact, setRetention } from '../history/apply-history.js';
+import { setJournalRetention } from '../journal/apply-journal.js';
+import { KvCommands } from '../kv/apply-kv.js';
+import type { KvStateOptions } from '../kv-state-options.js';
+import { LeaseCommands } from '../lease/apply-lease.js';
+import { QueueTimerCommands } from '../queue/apply-queue-timers.js';
+import { ExactlyOnce, type Mutation } from '../session/exactly-once.js';
+import type { Session } from '../session/session-table.js';
+import { type Decoded, DONE, errorResult, groupsOf, type PlainCommand } from './batches.js';
+import { clientNote, type CommandContext, type CommandOf, COMMANDS_PER_SLOT } from './command-context.js';
+import { RevisionCommitter } from './revision-committer.js';
+import type { StateModel } from './state-model.js';
+
+export class CommandDispatcher {
+  readonly once: ExactlyOnce;
+  readonly committer: RevisionCommitter;
+  readonly kv: KvCommands;
+  readonly leases: LeaseCommands;
+  readonly queueTimers: QueueTimerCommands;
+
+  constructor(
+    readonly model: StateModel,
+    options: KvStateOptions,
+  ) {
+    this.once = new ExactlyOnce(model.tables, {
+      nowMs: () => model.clusterMs,
+      run: (decoded, call) => this.run(decoded, call),
+      mutate: (command, call, session) => this.mutate(command, call, session),
+      isSkipped: (position) =>
+        options.isSkipped?.(Math.floor(position / COMMANDS_PER_SLOT), position % COMMANDS_PER_SLOT) ?? false,
+    });
+    this.committer = new RevisionCommitter(model);
+    this.kv = new KvCommands(model, this.committer, this.once);
+    this.leases = new LeaseCommands(model, this.committer);
+    this.queueTimers = new QueueTimerCommands(model, this.committer, this.kv);
+  }
+
+  /** Runs a command that has been authorized. */
+  run(decoded: Decoded, call: CommandContext): CommandResult {
+    switch (decoded.type) {
+      case 'error':
+        return decoded.result;
+      case 'keyed':
+        return this.once.runKeyed(decoded, call);
+      case 'plain': {
+        const { reason } = decoded;
+        // The identity proven by a token takes precedence over the one that the client claims.
+        const principal = call.asker || decoded.principal;
+        return this.runPlain(
+          decoded.command,
+          principal + reason === '' ? call : { ...call, principal, reason },
+        );
+      }
+    }
+  }
+
+  runPlain(command: PlainCommand, call: CommandContext): CommandResult {
+    switch (command.type) {
+      case 'open-session':
+        return this.once.openSession(call, command.principal ?? '');
+      case 'keep-alive':
+        return this.once.keepAlive(command.session);
+      case 'close-session':
+        return this.once.closeSession(command.session);
+      case 'lease-keep-alive':
+        return this.leases.keepAlive(command.lease);
+      case 'expire-leases':
+        for (const lease of command.leases) this.leases.expire(lease, call);
+        return DONE;
+      case 'tend-queues':
+        return this.queueTimers.run(command, call);
+      case 'compact':
+      case 'compact-programs':
+        return compact(this.model, command);
+      case 'outcome':
+        return this.once.outcome(command.session, command.sequence, call);
+      case 'keyed-outcome':
+        return this.once.keyedOutcome(command.idempotencyKey, call);
+      default:
+        return command.origin.session === 0
+          ? this.mutate(command, call, null)
+          : this.once.mutateOnce(command, call);
+    }
+  }
+
+  /** Runs a mutation that is not a retry: exactly-once.ts has found no stored result for it. */
+  mutate(command: Mutation, call: CommandContext, session: Session | null): CommandResult {
+    const { model } = this;
+    // Checked after the stored results, so that a retry always gets its original response.
+    if (groupsOf(command).some((group) => group.some((range) => call.ranges.refused.has(range))))
+      return errorResult('KVD_OVERLOADED', 'too many ranges are deleted or compared at once');
+    switch (command.type) {
+      case 'put':
+        return this.kv.put(command, call, session);
+      case 'delete':
+        return this.kv.delete(command, call, session);
+      case 'delete-range':
+        return this.kv.deleteRange(command, call, session);
+      case 'txn':
+        return this.kv.txn(command, call, session);
+      case 'guarded':
+        return this.runGuarded(command, call, session);
+      case 'lease-grant':
+        return this.leases.grant(command, call);
+      case 'lease-revoke':
+        return this.leases.revoke(command.lease, call, clientNote(model, command.origin, call, session));
+      case 'set-retention':
+        return setRetention(model, command);
+      case 'keep-journal':
+        return setJournalRetention(model, command, call);
+      case 'token-create':
+      case 'token-rotate':
+      case 'token-update':
+      case 'token-limit':
+      case 'token-password':
+      case 'token-role':
+      case 'role-create':
+      case 'role-delete':
+      case 'role-grant':
+      case 'auth-enable':
+      case 'auth-resume':
+      case 'auth-disable':
+      case 'login-key':
+        return applyAuthCommand(model, command, call);
+      case 'token-revoke':
+        return revokeToken(model, command, call);
+    }
+  }
+
+  /**
+   * Runs a command only if what its sender has read is still valid: the history from a revision on, and the users and
+   * roles. etcd's API needs this.
+   */
+  private runGuarded(
+    guard: CommandOf<'guarded'>,
+    call: CommandContext,
+    session: Session | null,
+  ): CommandResult {
+    const { model } = this;
+    const { origin, historyFrom, authRevision, command } = guard;
+    if (historyFrom > 0 && historyFrom <= model.compactRevision)
+      return errorResult(
+        'KVD_COMPACTED',
+        `the history is compacted through revision ${model.compactRevision}`,
+      );
+    if (authRevision > 0 && authRevision !== 1 + model.rights.changes)
+      return errorResult('KVD_CONDITION_FALSE', 'users or roles have changed since they were read');
+    const result =
+      command.type === 'compact'
+        ? compact(model, command)
+        : this.mutate({ ...command, origin }, call, session);
+    if (result.type !== 'done' && result.type !== 'lease') return result;
+    return { type: 'applied', revision: model.revision, lease: result.type === 'lease' ? result.lease : 0 };
+  }
+}

@@ -1,0 +1,112 @@
+/**
+ * Commits the changes of a command as one revision. If they touch a queue, the job dispatcher adds the changes that
+ * follow from them to the same revision.
+ */
+import {
+  type CommandResult,
+  DELETED_STEPS_MAX,
+  JOBS_LEVEL,
+  type Revision,
+  type RevisionNote,
+} from '@kvd/protocol';
+import { DeleteSet } from '../kv/delete-set.js';
+import type { Change } from '../kv/kv-record.js';
+import { type DispatchTriggers, JobDispatcher, type ReplacedJobs } from '../queue/job-dispatcher.js';
+import { containsQueueKeys, QUEUES } from '../queue/queue-keys.js';
+import { errorResult } from './batches.js';
+import type { StateModel } from './state-model.js';
+
+export class RevisionCommitter {
+  readonly jobDispatcher: JobDispatcher;
+
+  constructor(readonly model: StateModel) {
+    this.jobDispatcher = new JobDispatcher(model.space, model.journals, model.queues);
+  }
+
+  commit(
+    changes: readonly (Change | DeleteSet)[],
+    note: RevisionNote,
+    triggers: DispatchTriggers = {},
+  ): Revision {
+    if (!changes.every(isSingle)) return this.commitLarge(changes, note, triggers);
+    const isOfQueue = changes.some(({ key }) => key.startsWith(QUEUES));
+    return this.model.space.commit(
+      isOfQueue ? this.withQueueChanges(changes, note, triggers) : changes,
+      note,
+    );
+  }
+
+  /** Commits deletions, unless there are none, and returns the result of the command. */
+  deleteAll(changes: readonly (Change | DeleteSet)[], note: RevisionNote): CommandResult {
+    let deleted = 0;
+    for (const change of changes) deleted += change instanceof DeleteSet ? change.length : 1;
+    const revision = deleted === 0 ? this.model.revision : this.commit(changes, note);
+    return { type: 'deleted', revision, deleted };
+  }
+
+  /**
+   * Returns an error if the jobs that these changes delete or replace have too many steps. Deleting a job also deletes
+   * its steps, so without a limit a small command could create an arbitrarily large revision.
+   */
+  checkDeletedSteps(changes: readonly (Change | DeleteSet)[], replaced?: ReplacedJobs): CommandResult | null {
+    if (this.jobDispatcher.deletedSteps(changes.filter(isSingle), replaced) <= DELETED_STEPS_MAX) return null;
+    const message = `these jobs have more than ${DELETED_STEPS_MAX} steps together: delete them in parts`;
+    return errorResult('KVD_TOO_LARGE', message);
+  }
+
+  /**
+   * The dispatcher cannot inspect the keys of a bulk deletion. If some of them belong to queues, the leader's timers
+   * follow up.
+   */
+  private commitLarge(
+    changes: readonly (Change | DeleteSet)[],
+    note: RevisionNote,
+    triggers: DispatchTriggers,
+  ): Revision {
+    const bulkDeletesJobs = changes.some(
+      (change) => change instanceof DeleteSet && containsQueueKeys(change),
+    );
+    if (this.model.queues.isStrict && !bulkDeletesJobs) {
+      const settled = this.withQueueChanges(changes.filter(isSingle), note, triggers);
+      return this.model.space.commitLarge(inOriginalOrder(changes, settled), note);
+    }
+    for (const change of changes)
+      if (change instanceof DeleteSet) this.model.queues.noteVictims(change);
+      else this.model.queues.note(change.key, change.after);
+    return this.model.space.commitLarge(changes, note);
+  }
+
+  /** Appends the changes that queues make automatically as a result of these changes. */
+  withQueueChanges(
+    changes: readonly Change[],
+    { wallMs }: RevisionNote,
+    triggers: DispatchTriggers,
+  ): readonly Change[] {
+    if (this.model.slotLevel >= JOBS_LEVEL)
+      return this.jobDispatcher.settle(changes, { clusterMs: this.model.clusterMs, wallMs }, triggers);
+    for (const { key, after } of changes) this.model.queues.note(key, after);
+    return changes;
+  }
+}
+
+function isSingle(change: Change | DeleteSet): change is Change {
+  return !(change instanceof DeleteSet);
+}
+
+/**
+ * Returns `changes` with the single-key changes replaced by those in `settled`. Changes that appear only in `settled`
+ * come last.
+ */
+function inOriginalOrder(
+  changes: readonly (Change | DeleteSet)[],
+  settled: readonly Change[],
+): readonly (Change | DeleteSet)[] {
+  const remaining = new Map(settled.map((change) => [change.key, change]));
+  const ordered = changes.flatMap((change): Change | DeleteSet | [] => {
+    if (change instanceof DeleteSet) return change;
+    const replacement = remaining.get(change.key);
+    remaining.delete(change.key);
+    return replacement ?? [];
+  });
+  return [...ordered, ...remaining.values()];
+}

@@ -1,0 +1,153 @@
+/**
+ * Applies one slot of the log to the state: advances cluster time, authorizes each command, and passes it to
+ * command-dispatcher.ts.
+ *
+ * Rule: the outcome depends only on the log. Apply has no clock other than the times in the batch, reads nothing but the
+ *   state, and never writes to disk. (S6)
+ */
+import type { Slot, Value } from '@kvd/paxos';
+import {
+  type ClusterMs,
+  type CommandResult,
+  IDENTITY_LEVEL,
+  NO_TOKEN,
+  OWN_TOKEN,
+  QUOTAS_LEVEL,
+} from '@kvd/protocol';
+import { compareLeaders, type LeaderBallot } from '@kvd/replica';
+import type { PreparedRanges } from '../kv/delete-ranges.js';
+import type { KvStateOptions } from '../kv-state-options.js';
+import { type DecodedBatch, DONE, errorResult, levelNeeded, NO_BATCH } from './batches.js';
+import { COMMANDS_PER_SLOT, NO_IDEMPOTENCY_KEY } from './command-context.js';
+import { CommandDispatcher } from './command-dispatcher.js';
+import { addConfiguration, trimConfigurations } from './configurations.js';
+import type { StateModel } from './state-model.js';
+
+/**
+ * The result of a command that requires more than the cluster version in effect. Members that support only a lower
+ * version also treat it as a no-op. A leader does not propose such a command.
+ */
+const LEVEL_TOO_LOW = errorResult('KVD_LEVEL_TOO_LOW', 'not every member understands this command');
+
+export class SlotApplier {
+  readonly commands: CommandDispatcher;
+  /** The index in its batch of the command being applied, or null outside any command. */
+  commandIndex: number | null = null;
+
+  constructor(
+    readonly model: StateModel,
+    options: KvStateOptions,
+  ) {
+    this.commands = new CommandDispatcher(model, options);
+  }
+
+  /**
+   * Applies a slot. The caller must ensure that slots arrive in order (S6). `decoded` is the batch in `value`. Commands
+   * after the one that created `lastRevision` are skipped.
+   */
+  apply(
+    slot: Slot,
+    value: Value,
+    decoded: DecodedBatch,
+    ranges: PreparedRanges,
+    lastRevision = Number.POSITIVE_INFINITY,
+  ): readonly CommandResult[] {
+    const { model } = this;
+    if (value.type === 'configuration') {
+      model.configurations = addConfiguration(model.configurations, slot, value.configuration);
+    }
+    model.journals.enter(model.configurations.at(-1)?.configuration.clusterId ?? '', slot);
+    const batch = this.isOvertaken(decoded.ballot) ? NO_BATCH : decoded;
+    if (batch.ballot.counter > 0) model.leader = batch.ballot;
+    this.advanceClock(batch.clusterMs);
+    model.slotLevel = model.levelAt(slot);
+    model.queues.enterLevel(model.slotLevel, model.space);
+    if (model.slotLevel >= IDENTITY_LEVEL && batch.wallMs > 0) model.rights.endByClusterTime(batch.wallMs);
+
+    const results = this.runCommands(slot, batch, ranges, lastRevision);
+
+    model.rights.accounts.settle();
+    for (const meter of Object.values(model.space.meters)) meter.mark(model.clusterMs);
+    model.appliedThrough = slot;
+    model.configurations = trimConfigurations(model.configurations, slot);
+    this.updateRunningHash(slot);
+    return results;
+  }
+
+  private runCommands(
+    slot: Slot,
+    batch: DecodedBatch,
+    ranges: PreparedRanges,
+    lastRevision: number,
+  ): readonly CommandResult[] {
+    const { model } = this;
+    const { wallMs } = batch;
+    const level = model.slotLevel;
+    const inSlot = { deleted: 0 };
+    const results = batch.commands.map((command, index) => {
+      this.commandIndex = index;
+      if (model.revision >= lastRevision) return DONE;
+      if (levelNeeded(batch, index) > level) return LEVEL_TOO_LOW;
+      const token = batch.tokens[index] ?? NO_TOKEN;
+      const asker = model.rights.askerOf(token, wallMs);
+      const refusal = model.judge.refusalOfCommand(command, asker, level);
+      if (refusal !== null) return errorResult(refusal.code, refusal.message);
+      const position = slot * COMMANDS_PER_SLOT + index;
+      return this.commands.run(command, {
+        position,
+        wallMs,
+        ranges,
+        inSlot,
+        idempotencyKey: NO_IDEMPOTENCY_KEY,
+        asker: asker?.name ?? '',
+        isAdmin: asker?.admin ?? false,
+        writer: level >= QUOTAS_LEVEL && token !== OWN_TOKEN ? asker : null,
+        taker: { owner: asker?.owner ?? '', isReplica: token === OWN_TOKEN, level },
+        principal: asker?.name ?? '',
+        reason: '',
+      });
+    });
+    this.commandIndex = null;
+    return results;
+  }
+
+  /**
+   * Rule: a batch whose ballot is lower than that of an already applied batch is a no-op. Neither its commands nor its
+   *   time take effect.
+   * Why: its leader was superseded before enough replicas had accepted the batch, and a later leader had to propose it
+   *   again. Its clients may have retried their requests long ago, and the stored results that would reveal this may
+   *   have been discarded. Leases may have been granted since at a cluster time earlier than the batch's.
+   * Why safe: no client has received its results. Its leader would respond when it applies the slot, and the batch is a
+   *   no-op there too.
+   */
+  isOvertaken(ballot: LeaderBallot): boolean {
+    return ballot.counter > 0 && compareLeaders(ballot, this.model.leader) < 0;
+  }
+
+  /**
+   * Advances cluster time, which never moves backward. Sessions and stored results expire before the slot's commands
+   * run.
+   */
+  advanceClock(clusterMs: ClusterMs): void {
+    const { model } = this;
+    if (clusterMs <= model.clusterMs) return;
+    model.clusterMs = clusterMs;
+    model.rights.clusterMs = clusterMs;
+    model.sessions.expire(clusterMs);
+    model.idempotency.expire(clusterMs);
+  }
+
+  /** S12: the running hash covers every effect of the slot, because it includes the content hash. */
+  updateRunningHash(slot: Slot): void {
+    const { model } = this;
+    const content = model.contentHash();
+    const latest = model.configurations.at(-1)?.slot ?? 0;
+    const { keepRevisions, keepMs } = model.retention;
+    const { revision, clusterMs, compactRevision } = model;
+    for (const value of [slot, revision, clusterMs, content.a, content.b, latest])
+      model.runningHash.mix(value);
+    for (const value of [compactRevision, keepRevisions, keepMs]) model.runningHash.mix(value);
+    // Below HISTORY_LEVEL this is always 0, and members on a lower cluster version do not have it.
+    if (model.programsCompactRevision > 0) model.runningHash.mix(model.programsCompactRevision);
+  }
+}
