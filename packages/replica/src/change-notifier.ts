@@ -6,6 +6,11 @@ import { levelOf, type ReplicaId } from '@kvd/paxos';
 import type { ReplicaComponents } from './components.js';
 import { compareLeaders } from './wire/batch.js';
 
+export type ChangeNotifierDependencies = Pick<
+  ReplicaComponents,
+  'ports' | 'tracer' | 'steps' | 'node' | 'driver' | 'neighbours' | 'membership' | 'requests'
+>;
+
 export class ChangeNotifier {
   private wasLeading = false;
   private knownLeader: ReplicaId = 0;
@@ -15,7 +20,7 @@ export class ChangeNotifier {
   private knownConfiguration: unknown = null;
   private tookWrites = true;
 
-  constructor(private readonly replica: ReplicaComponents) {}
+  constructor(private readonly deps: ChangeNotifierDependencies) {}
 
   /** Called after inputs. */
   look(): void {
@@ -27,7 +32,7 @@ export class ChangeNotifier {
 
   /** Called when a configuration may have been chosen. */
   lookAtConfiguration(): void {
-    const { node, ports, tracer } = this.replica;
+    const { node, ports, tracer } = this.deps;
     const latest = node.history.latest?.configuration;
     if (!latest || latest === this.knownConfiguration) return;
     this.knownConfiguration = latest;
@@ -40,14 +45,14 @@ export class ChangeNotifier {
 
   /** Connects to the members, and to every replica that has connected to us. */
   updatePeers(): void {
-    this.replica.ports.transport.setPeers(
-      this.replica.neighbours.wanted(this.replica.node.history.latest?.configuration),
+    this.deps.ports.transport.setPeers(
+      this.deps.neighbours.wanted(this.deps.node.history.latest?.configuration),
     );
   }
 
   /** Called when the leader, the members or the readiness have changed. */
   changed(): void {
-    this.replica.ports.listeners?.onChange?.();
+    this.deps.ports.listeners?.onChange?.();
   }
 
   /**
@@ -55,14 +60,14 @@ export class ChangeNotifier {
    * leader then campaigns for a new ballot.
    */
   private checkForHigherBallot(): void {
-    const { leadingBallot } = this.replica.node;
-    if (leadingBallot === null || compareLeaders(leadingBallot, this.replica.ports.state.leader) >= 0) return;
-    this.replica.steps.because('a later leader had chosen something: it needs a higher ballot');
-    this.replica.node.step({ type: 'campaign' });
+    const { leadingBallot } = this.deps.node;
+    if (leadingBallot === null || compareLeaders(leadingBallot, this.deps.ports.state.leader) >= 0) return;
+    this.deps.steps.because('a later leader had chosen something: it needs a higher ballot');
+    this.deps.node.step({ type: 'campaign' });
   }
 
   private checkLeader(): void {
-    const { node, membership, requests, tracer, steps } = this.replica;
+    const { node, membership, requests, tracer, steps } = this.deps;
     const { isLeading, leader } = node;
     if (!isLeading && this.wasLeading) {
       membership.retire();
@@ -85,16 +90,16 @@ export class ChangeNotifier {
 
   /** The first successful write after a failure makes the replica ready again. */
   private checkLog(): void {
-    const { takesWrites } = this.replica.driver;
+    const { takesWrites } = this.deps.driver;
     if (takesWrites === this.tookWrites) return;
     this.tookWrites = takesWrites;
     this.changed();
   }
 
   private checkForRollback(): void {
-    if (!this.replica.node.rolledBack || this.rollbackReported) return;
+    if (!this.deps.node.rolledBack || this.rollbackReported) return;
     this.rollbackReported = true;
-    this.replica.tracer.event('error', 'rolled-back', { marker: this.replica.driver.marker });
-    this.replica.ports.listeners?.onFailure?.({ kind: 'rolled-back' });
+    this.deps.tracer.event('error', 'rolled-back', { marker: this.deps.driver.marker });
+    this.deps.ports.listeners?.onFailure?.({ kind: 'rolled-back' });
   }
 }

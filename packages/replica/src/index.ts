@@ -1,9 +1,9 @@
 export type * from './api.js';
 export type * from './leadership/retention.js';
 export type * from './ports.js';
-export * from './steps/step.js';
-export { StepOrder } from './steps/step-order.js';
-export type { ReportedStep } from './steps/happens-before.js';
+export * from './live-trace/step.js';
+export { StepOrder } from './live-trace/step-order.js';
+export type { ReportedStep } from './live-trace/happens-before.js';
 export { waitsFor } from './requests/job-long-poll.js';
 export { ApplyError, type ApplyFailure } from './state/apply-failure.js';
 export { DIGEST_SLOTS } from './state/state-digests.js';

@@ -21,21 +21,39 @@ import type { ReplicaFailure } from './api.js';
 /** A slot with more commands than this is a sign of load: another slot will follow soon. */
 const PROMPT_COMMANDS_MAX = 8;
 
+export interface LoopDependencies
+  extends Pick<
+    ReplicaComponents,
+    | 'identity'
+    | 'ports'
+    | 'tracer'
+    | 'steps'
+    | 'node'
+    | 'driver'
+    | 'traffic'
+    | 'down'
+    | 'isStopped'
+    | 'membership'
+    | 'keeper'
+    | 'requests'
+    | 'watches'
+    | 'watchRights'
+    | 'catchUp'
+  > {
+  readonly notices: ChangeNotifier;
+  /** Completes a shutdown once all requests are answered and everything is flushed. */
+  readonly finishStop: () => void;
+}
+
 export class Loop {
   private isRunning = false;
   /** True while an endOfTurn callback is scheduled. */
   private isDrainScheduled = false;
 
-  constructor(
-    private readonly replica: ReplicaComponents & {
-      readonly notices: ChangeNotifier;
-      /** Completes a shutdown once all requests are answered and everything is flushed. */
-      finishStop(): void;
-    },
-  ) {}
+  constructor(private readonly deps: LoopDependencies) {}
 
   private run(): void {
-    const { requests, node, keeper, watches, watchRights, notices } = this.replica;
+    const { requests, node, keeper, watches, watchRights, notices } = this.deps;
     watches.sealStarts();
     do {
       requests.submit();
@@ -52,7 +70,7 @@ export class Loop {
 
   /** Executes the core's effects. */
   private carryOut(ready: Ready): void {
-    const { steps, node, traffic, membership, driver, keeper, catchUp, requests } = this.replica;
+    const { steps, node, traffic, membership, driver, keeper, catchUp, requests } = this.deps;
     steps.onReady(ready, node.isLeading);
     traffic.transmit(ready.send, (peer, type) => {
       if (type === 'fetch') node.step({ type: 'unsent', peer });
@@ -68,8 +86,8 @@ export class Loop {
 
   /** A log write is on disk. The messages that waited for it may now be sent. */
   onPersisted(marker: MarkerNumber, after: readonly Envelope[], persist: Persist): void {
-    const { steps, traffic, node, keeper, stopped } = this.replica;
-    if (stopped) return;
+    const { steps, traffic, node, keeper, isStopped } = this.deps;
+    if (isStopped()) return;
     steps.onWritten(persist, after);
     traffic.transmit(after);
     node.step({ type: 'persisted', marker });
@@ -79,7 +97,7 @@ export class Loop {
 
   /** The state keeper has applied a slot. */
   onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void {
-    const { steps, ports, requests, notices, membership } = this.replica;
+    const { steps, ports, requests, notices, membership } = this.deps;
     steps.onApplied(entry.slot, ports.state.revision);
     requests.onApplied(entry, results);
     if (entry.value.type === 'configuration') notices.lookAtConfiguration();
@@ -88,7 +106,7 @@ export class Loop {
 
   /** The slots through this one were skipped by installing a snapshot. */
   onSkipped(slot: Slot): void {
-    const { requests, notices, membership, watches } = this.replica;
+    const { requests, notices, membership, watches } = this.deps;
     requests.onSkipped(slot);
     notices.lookAtConfiguration();
     membership.onApplied(slot);
@@ -100,13 +118,13 @@ export class Loop {
    * carries that information without an extra message. If none follows, the next tick sends it.
    */
   private notifyChosen(): void {
-    const { node, requests } = this.replica;
+    const { node, requests } = this.deps;
     if (node.owesNotice && requests.lastCommands <= PROMPT_COMMANDS_MAX) node.step({ type: 'tell-chosen' });
   }
 
   /** A rebuilt learner may fetch from its own log, if no peer is further ahead. */
   answerFetch(to: ReplicaId, message: Message): void {
-    const { identity, traffic, node, driver } = this.replica;
+    const { identity, traffic, node, driver } = this.deps;
     if (to !== identity.replicaId) {
       traffic.send(to, message);
       return;
@@ -120,26 +138,26 @@ export class Loop {
    * the loop never runs again, and the owner exits.
    */
   drain(): void {
-    if (this.isRunning || this.replica.stopped) return;
+    if (this.isRunning || this.deps.isStopped()) return;
     this.isRunning = true;
     try {
       this.run();
     } catch (error) {
       // Rethrown in a separate event loop turn, in case a caller catches the first one.
-      this.replica.ports.endOfTurn(() => {
+      this.deps.ports.endOfTurn(() => {
         throw asDefect(error);
       });
       throw asDefect(error);
     }
     this.isRunning = false;
-    this.replica.finishStop();
+    this.deps.finishStop();
   }
 
   /** Defers the loop, so that the requests of one event loop turn share a slot or a read round. */
   drainAtEndOfTurn(): void {
     if (this.isDrainScheduled) return;
     this.isDrainScheduled = true;
-    this.replica.ports.endOfTurn(this.endTurn);
+    this.deps.ports.endOfTurn(this.endTurn);
   }
 
   private readonly endTurn = (): void => {
@@ -150,23 +168,23 @@ export class Loop {
   /** Called when an operation has completed that the owner may be waiting for. */
   progress(): void {
     this.drain();
-    this.replica.notices.changed();
+    this.deps.notices.changed();
   }
 
   // Failures
 
   /** The log cannot be written. Nothing that this replica would assert is on its disk, so it sends nothing. (S1) */
   onLogFailure(error: Error): void {
-    this.replica.tracer.event('error', 'log-failed', { error: error.message });
-    this.replica.node.poison();
+    this.deps.tracer.event('error', 'log-failed', { error: error.message });
+    this.deps.node.poison();
     // Reports at once that this replica cannot vote.
-    this.replica.membership.onStateChanged();
+    this.deps.membership.onStateChanged();
     this.onFailure({ kind: 'log', error });
   }
 
   /** Called with the error that made the state untrustworthy, or with null when it is trusted again. */
   onTrust(error: Error | null): void {
-    const { node, membership, requests, watches, keeper, notices, down, ports } = this.replica;
+    const { node, membership, requests, watches, keeper, notices, down, ports } = this.deps;
     membership.onStateChanged();
     if (error !== null) {
       node.killRole('proposer');
@@ -183,7 +201,7 @@ export class Loop {
 
   /** Notifies the owner. */
   onFailure(failure: ReplicaFailure): void {
-    this.replica.ports.listeners?.onFailure?.(failure);
+    this.deps.ports.listeners?.onFailure?.(failure);
     this.progress();
   }
 }

@@ -48,7 +48,7 @@ import type {
   Timetable,
   TokenId,
 } from '@kvd/protocol';
-import type { SlotStage, Step } from './steps/step.js';
+import type { SlotStage, Step } from './live-trace/step.js';
 import type { LeaderBallot } from './wire/batch.js';
 
 export type Done<T> = (error: Error | null, result: T) => void;

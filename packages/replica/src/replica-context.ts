@@ -1,19 +1,21 @@
 /**
- * The replica context: the dependencies that all components of a replica share, such as the Paxos core, the log and the
- * peers. Each component declares at its top what else it uses. The components are layered in this order, and call a
- * higher layer only through what they declare there:
+ * The replica context: the basic dependencies that a replica's components choose from, such as the Paxos core, the log
+ * and the peers. No object implements all of it. Each component declares the members that it uses, and the replica's
+ * constructor passes it exactly those.
  *
- *     context < membership < keeper < serving < requests < notices < loop < roles, inbox < replica
+ * The components are layered in this order, and reach a higher layer only through callbacks:
+ *
+ *     context < `membership` < `keeper` < `serving` < `requests` < `notices` < `loop` < `roles`, `inbox` < replica
  */
-import type { Identity, PaxosNode, ReplicaId, Slot } from '@kvd/paxos';
+import type { Identity, PaxosNode, Slot } from '@kvd/paxos';
 import type { PaxosRole, ReplicaOptions, ReplicaPorts } from './api.js';
 import type { ClusterClock } from './leadership/cluster-clock.js';
 import type { LogDriver } from './log/log-driver.js';
-import type { Levels } from './membership/levels.js';
+import type { Levels } from './membership/cluster-version-manager.js';
 import type { Neighbors } from './peers/neighbors.js';
 import type { PeerTraffic } from './peers/peer-traffic.js';
-import type { StepTracer } from './steps/steps.js';
-import type { Trace } from './ports.js';
+import type { StepTracer } from './live-trace/step-tracer.js';
+import { Tracer } from './tracer.js';
 
 export interface ReplicaContext {
   readonly identity: Identity;
@@ -29,27 +31,11 @@ export interface ReplicaContext {
   readonly clock: ClusterClock;
   /** The roles that were killed by chaos testing. */
   readonly down: Set<PaxosRole>;
-  /** The owner sets these three (ReplicaApi). */
-  readonly slowMs: number;
-  readonly isDiskFull: boolean;
+  /** These three return what the owner has set (ReplicaApi). */
+  readonly slowMs: () => number;
+  readonly isDiskFull: () => boolean;
   readonly logReadFrom: () => Slot;
-  readonly stopped: boolean;
+  readonly isStopped: () => boolean;
   /** Converts a duration to ticks, never less than one. */
-  ticks(ms: number): number;
-}
-
-/** Adds the replica's id to each trace event. */
-export class Tracer {
-  constructor(
-    private readonly trace: Trace,
-    private readonly replica: ReplicaId,
-  ) {}
-
-  event(
-    level: 'debug' | 'info' | 'warn' | 'error',
-    name: string,
-    fields: Readonly<Record<string, unknown>> = {},
-  ): void {
-    this.trace.event(level, name, { replica: this.replica, ...fields });
-  }
+  readonly ticks: (ms: number) => number;
 }

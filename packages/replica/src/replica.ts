@@ -5,8 +5,8 @@
  * The same class runs in kvd, on LevelDB and ws, and in the simulator, on virtual disks and a virtual network. It has
  * no clock, timer, randomness or promise of its own; slow work completes through ports.
  *
- * Each component receives this object, and declares which parts of it it uses (replica-context.ts). The simulator replaces some
- * of their methods to plant bugs.
+ * Each component receives only the dependencies that it declares (replica-context.ts), never this object. The simulator
+ * plants bugs by replacing methods of the components, so callbacks look a method up when they are called.
  */
 import {
   type ClusterId,
@@ -36,34 +36,34 @@ import type {
   ReplySink,
   WatchSink,
 } from './api.js';
-import { makeCore, type ReplicaComponents } from './components.js';
 import { Loop, orDefect } from './loop.js';
 import { ClusterClock } from './leadership/cluster-clock.js';
-import { Housekeeper } from './leadership/housekeeper.js';
+import { Housekeeper } from './leadership/leader-maintenance.js';
 import { JournalTrimmer } from './leadership/journal-trimmer.js';
 import { LeaderQueueTimers } from './leadership/queue-timers.js';
 import { SlowLeader } from './leadership/leader-health.js';
 import { CatchUp } from './log/catch-up.js';
 import { LogDriver } from './log/log-driver.js';
-import { Levels } from './membership/levels.js';
+import { Levels } from './membership/cluster-version-manager.js';
 import { Membership } from './membership/membership.js';
 import { ChangeNotifier } from './change-notifier.js';
 import { Neighbors } from './peers/neighbors.js';
 import { PeerInbox } from './peers/peer-inbox.js';
 import { PeerTraffic } from './peers/peer-traffic.js';
 import type { TransportHandler } from './ports.js';
-import { refusalOfCommand } from './flow-control/token-limits.js';
-import { OwnRequests } from './requests/own-requests.js';
+import { OwnRequests } from './requests/internal-requests.js';
 import { RequestServer } from './requests/request-server.js';
-import { Roles } from './roles.js';
-import { Serving, type ServingRefusal } from './serving.js';
-import { StateKeeper } from './state/state-keeper.js';
-import { describeStatus } from './status.js';
-import { StepTracer } from './steps/steps.js';
-import { Tracer } from './replica-context.js';
+import { Roles } from './role-manager.js';
+import { Serving, type ServingRefusal } from './serving-status.js';
+import { StateKeeper } from './state/state-manager.js';
+import { describeStatus, type StatusSources } from './status.js';
+import { StepTracer } from './live-trace/step-tracer.js';
 import { WatchHub } from './watches/watch-hub.js';
-import { WatchRights } from './watches/watch-rights.js';
+import { WatchRights } from './watches/watch-authorizer.js';
 import { decodePeerFrame, type PeerMessage } from './wire/peer-codec.js';
+import { Tracer } from './tracer.js';
+import { refusalOfCommand } from './requests/client-commands.js';
+import { makeCore } from './create-core.js';
 
 const IS_STOPPING: ServingRefusal = { code: 'KVD_UNAVAILABLE', message: 'the replica is stopping' };
 /**
@@ -86,19 +86,19 @@ const ROUTINE: ReadonlySet<PeerMessage['type']> = new Set([
   'owner-message',
 ]);
 
-export class Replica implements ReplicaApi, TransportHandler, ReplicaComponents {
+export class Replica implements ReplicaApi, TransportHandler {
   readonly identity: Identity;
   readonly tracer: Tracer;
   readonly steps: StepTracer;
   readonly neighbours: Neighbors;
   readonly levels: Levels;
-  readonly serving = new Serving(this);
+  readonly serving: Serving;
   readonly down = new Set<PaxosRole>();
-  readonly notices = new ChangeNotifier(this);
-  readonly roles = new Roles(this);
-  readonly inbox = new PeerInbox(this);
-  readonly loop = new Loop(this);
-  readonly own = new OwnRequests(this);
+  readonly notices: ChangeNotifier;
+  readonly roles: Roles;
+  readonly inbox: PeerInbox;
+  readonly loop: Loop;
+  readonly own: OwnRequests;
   readonly node: PaxosNode;
   readonly driver: LogDriver;
   readonly traffic: PeerTraffic;
@@ -113,6 +113,7 @@ export class Replica implements ReplicaApi, TransportHandler, ReplicaComponents 
   private readonly trimmer: JournalTrimmer;
   private readonly queueTimers: LeaderQueueTimers;
   private readonly slowLeader: SlowLeader;
+  private readonly statusSources: StatusSources;
   slowMs = 0;
   isDiskFull = false;
   logReadFrom = (): Slot => Number.POSITIVE_INFINITY;
@@ -123,37 +124,125 @@ export class Replica implements ReplicaApi, TransportHandler, ReplicaComponents 
   private readonly mayBeQuiet: boolean;
   /** Ticks since the last request or message that was not routine. */
   private quietTicks = 0;
+  private readonly ticks = (ms: number): number => Math.max(1, Math.round(ms / this.options.tickMs));
 
+  /** Builds the components from the lowest layer up. Each calls a higher one only through the callbacks given here. */
   constructor(
     readonly options: ReplicaOptions,
     readonly ports: ReplicaPorts,
   ) {
     const { log, state, transport, random } = ports;
     const { level = LEVEL, tickMs, electionTimeoutMs } = options;
-    this.identity = log.recovered.identity;
-    const { replicaId } = this.identity;
-    this.tracer = new Tracer(ports.trace, replicaId);
-    this.steps = new StepTracer(replicaId, ports.recorder);
-    this.neighbours = new Neighbors(
-      this.identity,
+    const { identity, configurations } = log.recovered;
+    this.identity = identity;
+    const { down, ticks } = this;
+    const slowMs = (): number => this.slowMs;
+    const isDiskFull = (): boolean => this.isDiskFull;
+    const logReadFrom = (): Slot => this.logReadFrom();
+    const isStopped = (): boolean => this.stopped;
+
+    this.tracer = new Tracer(ports.trace, identity.replicaId);
+    this.steps = new StepTracer(identity.replicaId, ports.recorder);
+    this.neighbours = new Neighbors(identity, options, configurations.at(-1)?.configuration);
+    this.levels = new Levels(level, identity, this.neighbours, () => this.node);
+    const { tracer, steps, neighbours, levels } = this;
+    this.node = makeCore({
+      identity,
       options,
-      log.recovered.configurations.at(-1)?.configuration,
-    );
-    this.levels = new Levels(level, this.identity, this.neighbours, () => this.node);
-    this.node = makeCore(this);
+      ports,
+      levels,
+      neighbours,
+      ticks,
+      mayServe: () => !this.serving.isStateBehindLog,
+      isAwaited: () => this.watches.size > 0 && levels.isPrompt(this.node.leader),
+    });
     this.driver = new LogDriver(log, {
       onPersisted: (marker, after, persist) => this.loop.onPersisted(marker, after, persist),
       onLogFailure: (error) => this.loop.onLogFailure(error),
     });
-    this.traffic = new PeerTraffic(this.driver, transport, (peer) =>
-      this.levels.isPrompt(peer)
-        ? { ballot: this.node.leadingBallot ?? ZERO_BALLOT, appliedThrough: state.appliedThrough }
+    const { node, driver } = this;
+    this.traffic = new PeerTraffic(driver, transport, (peer) =>
+      levels.isPrompt(peer)
+        ? { ballot: node.leadingBallot ?? ZERO_BALLOT, appliedThrough: state.appliedThrough }
         : null,
     );
     this.clock = new ClusterClock(tickMs, electionTimeoutMs);
-    this.requests = new RequestServer(this, 1 + Math.floor(random() * 2 ** 48));
+    this.catchUp = new CatchUp(log, driver, () => node.chosenThrough, {
+      send: (to, message) => this.loop.answerFetch(to, message),
+      wantChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
+      onReadFailure: (error) => tracer.event('error', 'log-read-failed', { error: error.message }),
+    });
+    const { traffic, clock, catchUp } = this;
+
+    // Membership and the state
+    this.membership = new Membership({
+      identity,
+      options,
+      ports,
+      tracer,
+      node,
+      driver,
+      neighbours,
+      levels,
+      traffic,
+      slowMs,
+      isDiskFull,
+      ticks,
+      durableThrough: () => this.keeper.durableThrough,
+      retry: (pending, why) => this.requests.retry(pending, why),
+      onFailure: (failure) => this.loop.onFailure(failure),
+    });
+    const { membership } = this;
+    this.keeper = new StateKeeper({
+      options,
+      ports,
+      tracer,
+      node,
+      driver,
+      neighbours,
+      traffic,
+      logReadFrom,
+      isStopped,
+      ticks,
+      membership,
+      onApplied: (entry, results) => this.loop.onApplied(entry, results),
+      onSkipped: (slot) => this.loop.onSkipped(slot),
+      onTrust: (error) => this.loop.onTrust(error),
+      onProgress: () => this.loop.progress(),
+    });
+    const { keeper } = this;
+    this.serving = new Serving({ identity, options, ports, node, driver, down, keeper });
+    const { serving } = this;
+
+    // Requests and watches
+    const firstForwardId = 1 + Math.floor(random() * 2 ** 48);
+    this.requests = new RequestServer(
+      {
+        identity,
+        options,
+        steps,
+        neighbours,
+        levels,
+        traffic,
+        ticks,
+        ports,
+        node,
+        clock,
+        membership,
+        keeper,
+        serving,
+        sendInternal: (command, done) => this.own.send(command, done),
+        drain: () => this.loop.drain(),
+      },
+      firstForwardId,
+    );
+    const { requests } = this;
+    this.own = new OwnRequests({ ports, node, levels, requests });
     this.watches = this.makeWatches();
-    this.watchRights = new WatchRights(state, this.watches, this.tracer, tickMs);
+    this.watchRights = new WatchRights(state, this.watches, tracer, tickMs);
+    const { watches, watchRights } = this;
+
+    // The leader's background work
     this.housekeeper = new Housekeeper(
       state,
       tickMs,
@@ -169,16 +258,58 @@ export class Replica implements ReplicaApi, TransportHandler, ReplicaComponents 
       this.tracer,
       (error) => this.keeper.onReadFailure(error),
     );
-    this.membership = new Membership(this);
-    const { standing } = this.membership;
-    this.slowLeader = new SlowLeader(this, standing);
+    const { standing } = membership;
+    this.slowLeader = new SlowLeader({ identity, options, tracer, node, slowMs }, standing);
     this.mayBeQuiet = standing.electionTicks >= Math.max(QUIET_ELECTION_TICKS, 4 * standing.reportTicks);
-    this.keeper = new StateKeeper(this);
-    this.catchUp = new CatchUp(log, this.driver, () => this.node.chosenThrough, {
-      send: (to, message) => this.loop.answerFetch(to, message),
-      wantChosenThrough: () => this.node.step({ type: 'persist-chosen-through' }),
-      onReadFailure: (error) => this.tracer.event('error', 'log-read-failed', { error: error.message }),
+
+    // The components that drive the others
+    this.notices = new ChangeNotifier({
+      ports,
+      tracer,
+      steps,
+      node,
+      driver,
+      neighbours,
+      membership,
+      requests,
     });
+    const { notices } = this;
+    this.loop = new Loop({
+      identity,
+      ports,
+      tracer,
+      steps,
+      node,
+      driver,
+      traffic,
+      down,
+      isStopped,
+      membership,
+      keeper,
+      requests,
+      watches,
+      watchRights,
+      catchUp,
+      notices,
+      finishStop: () => this.finishStop(),
+    });
+    this.roles = new Roles({ ports, tracer, steps, node, driver, down, keeper, watches, loop: this.loop });
+    this.inbox = new PeerInbox({ ports, steps, node, traffic, membership, keeper, requests, notices });
+    this.statusSources = {
+      identity,
+      options,
+      ports,
+      node,
+      driver,
+      neighbours,
+      levels,
+      down,
+      isStopped,
+      keeper,
+      serving,
+      requests,
+      watches,
+    };
   }
 
   private makeWatches(): WatchHub {
@@ -202,10 +333,6 @@ export class Replica implements ReplicaApi, TransportHandler, ReplicaComponents 
     });
     this.steps.tell({ type: 'started' });
     this.loop.drain();
-  }
-
-  ticks(ms: number): number {
-    return Math.max(1, Math.round(ms / this.options.tickMs));
   }
 
   /** The range of slots that the log on disk holds and records as chosen. */
@@ -364,7 +491,7 @@ export class Replica implements ReplicaApi, TransportHandler, ReplicaComponents 
   }
 
   status(): ReplicaStatus {
-    return describeStatus(this);
+    return describeStatus(this.statusSources);
   }
 
   tellOwner(to: ReplicaId, topic: string, body: Uint8Array): boolean {
@@ -388,7 +515,7 @@ export class Replica implements ReplicaApi, TransportHandler, ReplicaComponents 
   }
 
   /** Completes the shutdown once all requests are answered and everything is flushed. */
-  finishStop(): void {
+  private finishStop(): void {
     if (!this.stopping || this.stopped || this.keeper.applier.isFlushing) return;
     if (this.requests.unanswered > 0 && this.shutdownTicksLeft > 0) return;
     this.steps.tell({ type: 'stopped' });

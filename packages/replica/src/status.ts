@@ -4,14 +4,31 @@ import type { ReplicaStatus } from './api.js';
 import { describeHistory } from './leadership/retention.js';
 import type { ReplicaComponents } from './components.js';
 
-export function describeStatus(replica: ReplicaComponents): ReplicaStatus {
-  const { node, driver, identity, ports, options } = replica;
+export type StatusSources = Pick<
+  ReplicaComponents,
+  | 'identity'
+  | 'options'
+  | 'ports'
+  | 'node'
+  | 'driver'
+  | 'neighbours'
+  | 'levels'
+  | 'down'
+  | 'isStopped'
+  | 'keeper'
+  | 'serving'
+  | 'requests'
+  | 'watches'
+>;
+
+export function describeStatus(deps: StatusSources): ReplicaStatus {
+  const { node, driver, identity, ports, options } = deps;
   const { phase, votes, founded, leader, ballot, clusterId } = node.status();
   const { state } = ports;
-  const { copying, applyFailure } = replica.keeper;
-  const [role, reason] = roleOf(replica, phase, votes, founded);
-  const catchingUp = whyCatchingUp(replica);
-  const busiest = replica.requests.shares.busiest((token) => state.rights.nameOf(token));
+  const { copying, applyFailure } = deps.keeper;
+  const [role, reason] = roleOf(deps, phase, votes, founded);
+  const catchingUp = whyCatchingUp(deps);
+  const busiest = deps.requests.shares.busiest((token) => state.rights.nameOf(token));
   return {
     id: identity.replicaId,
     address: options.address,
@@ -26,54 +43,54 @@ export function describeStatus(replica: ReplicaComponents): ReplicaStatus {
     revision: state.revision,
     stateHash: state.stateHash,
     incarnation: identity.incarnation,
-    ready: isReady(replica, leader),
+    ready: isReady(deps, leader),
     ...(catchingUp !== '' && { catchingUp }),
     ...(applyFailure !== null && { applyFailure }),
-    down: [...replica.down],
+    down: [...deps.down],
     needsToken: state.rights.enabled,
-    pendingRequests: replica.requests.unanswered,
+    pendingRequests: deps.requests.unanswered,
     ...(busiest.length > 0 && { busiest }),
-    watches: replica.watches.size,
+    watches: deps.watches.size,
     compactRevision: state.compactRevision,
     history: describeHistory(state, options.history),
     ...(copying !== null && { copying }),
     configurationSlot: node.history.latest?.slot ?? 0,
-    level: replica.levels.present,
-    ownLevel: replica.levels.own,
-    members: membersOf(replica, node.history.latest?.configuration),
+    level: deps.levels.present,
+    ownLevel: deps.levels.own,
+    members: membersOf(deps, node.history.latest?.configuration),
   };
 }
 
 function roleOf(
-  replica: ReplicaComponents,
+  deps: StatusSources,
   phase: 'idle' | 'probing' | 'preparing' | 'leading',
   votes: boolean,
   founded: boolean,
 ): [ReplicaStatus['role'], string] {
-  if (replica.stopped) return ['stopped', 'stopped'];
-  if (!replica.driver.takesWrites) return ['stopped', 'its log failed, so it does not vote'];
-  if (replica.node.rolledBack) return ['stopped', 'its data directory was rolled back to an older copy'];
-  const muted = replica.ports.transport.whyMuted?.() ?? '';
+  if (deps.isStopped()) return ['stopped', 'stopped'];
+  if (!deps.driver.takesWrites) return ['stopped', 'its log failed, so it does not vote'];
+  if (deps.node.rolledBack) return ['stopped', 'its data directory was rolled back to an older copy'];
+  const muted = deps.ports.transport.whyMuted?.() ?? '';
   if (muted !== '') return ['stopped', muted];
   if (!founded) {
-    if (replica.node.knowsCluster)
+    if (deps.node.knowsCluster)
       return ['founding', 'its directory is new: it learns everything from the others'];
-    const why = replica.options.mayFound
+    const why = deps.options.mayFound
       ? 'waits for every founding member'
       : 'its directory was set aside: it waits for a peer that knows the cluster';
     return ['founding', why];
   }
-  if (!votes) return ['learner', whyLearner(replica)];
-  if (replica.keeper.trouble !== '') return ['follower', replica.keeper.trouble];
+  if (!votes) return ['learner', whyLearner(deps)];
+  if (deps.keeper.trouble !== '') return ['follower', deps.keeper.trouble];
   if (phase === 'leading') return ['leader', ''];
-  if (replica.options.witness) return ['witness', ''];
-  const why = replica.serving.isStateBehindLog
+  if (deps.options.witness) return ['witness', ''];
+  const why = deps.serving.isStateBehindLog
     ? 'it waits for a snapshot from a peer: its log no longer has what its state lacks'
     : '';
   return [phase === 'idle' ? 'follower' : 'candidate', why];
 }
 
-function whyLearner({ node, identity, options }: ReplicaComponents): string {
+function whyLearner({ node, identity, options }: StatusSources): string {
   const members = node.history.latest?.configuration.members ?? [];
   const named = members.find(({ replicaId }) => replicaId === identity.replicaId);
   if (named === undefined) {
@@ -89,24 +106,24 @@ function whyLearner({ node, identity, options }: ReplicaComponents): string {
 }
 
 /** Can a linearizable request be served, here or by the leader? */
-function isReady(replica: ReplicaComponents, leader: number): boolean {
-  if (replica.stopped || replica.keeper.trouble !== '' || leader === 0) return false;
+function isReady(deps: StatusSources, leader: number): boolean {
+  if (deps.isStopped() || deps.keeper.trouble !== '' || leader === 0) return false;
   // The replica could forward requests. But if it counted as ready while unable to vote, a rolling restart would stop
   // the next replica, and the majority would be lost.
-  if (!replica.driver.takesWrites || replica.node.rolledBack) return false;
-  if (replica.ports.transport.whyMuted?.()) return false;
-  if (replica.serving.isStateBehindLog) return false;
+  if (!deps.driver.takesWrites || deps.node.rolledBack) return false;
+  if (deps.ports.transport.whyMuted?.()) return false;
+  if (deps.serving.isStateBehindLog) return false;
   // Until this replica knows slot 1, the leader may be the only one that does.
-  if (!replica.node.history.founded) return false;
-  if (leader === replica.identity.replicaId) return replica.node.isEstablished;
-  return replica.neighbours.has(leader);
+  if (!deps.node.history.founded) return false;
+  if (leader === deps.identity.replicaId) return deps.node.isEstablished;
+  return deps.neighbours.has(leader);
 }
 
 /**
  * Why the next replica should not be stopped yet, as a rolling restart does once this one is ready. A learner that is
  * never to vote, or has yet to vote for the first time, does not hold that up.
  */
-function whyCatchingUp({ serving, node, identity, ports }: ReplicaComponents): string {
+function whyCatchingUp({ serving, node, identity, ports }: StatusSources): string {
   const { history, leader } = node;
   const named = history.latest?.configuration.members.find(
     ({ replicaId }) => replicaId === identity.replicaId,
@@ -118,20 +135,17 @@ function whyCatchingUp({ serving, node, identity, ports }: ReplicaComponents): s
   return `it is ${serving.behind(node.peerChosenThrough(leader))} slots behind the leader`;
 }
 
-function membersOf(
-  replica: ReplicaComponents,
-  configuration: Configuration | undefined,
-): ReplicaStatus['members'] {
+function membersOf(deps: StatusSources, configuration: Configuration | undefined): ReplicaStatus['members'] {
   return (configuration?.members ?? []).map((member) => {
-    const self = member.replicaId === replica.identity.replicaId;
+    const self = member.replicaId === deps.identity.replicaId;
     return {
       id: member.replicaId,
-      address: replica.neighbours.addressOf(member),
+      address: deps.neighbours.addressOf(member),
       role: member.role,
       incarnation: member.incarnation,
-      connected: self || replica.neighbours.with(member) !== undefined,
-      chosenThrough: self ? replica.node.chosenThrough : replica.node.peerChosenThrough(member.replicaId),
-      level: replica.levels.ofMember(member),
+      connected: self || deps.neighbours.with(member) !== undefined,
+      chosenThrough: self ? deps.node.chosenThrough : deps.node.peerChosenThrough(member.replicaId),
+      level: deps.levels.ofMember(member),
     };
   });
 }

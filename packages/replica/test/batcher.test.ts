@@ -4,7 +4,7 @@ import { test } from 'tap';
 import { Batcher } from '../src/requests/batcher.js';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
-import { Pending } from '../src/requests/pending.js';
+import { Pending } from '../src/requests/pending-request.js';
 
 const LIMITS = { batchBytes: 1_000, batchCommands: 100, queueBytesMax: 10_000 };
 const NOOP: Value = { type: 'noop' };

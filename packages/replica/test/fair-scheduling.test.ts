@@ -11,13 +11,13 @@ import {
 import { test } from 'tap';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
 import type { StateMachine } from '../src/ports.js';
-import { refusalOfCommand } from '../src/flow-control/token-limits.js';
 import { Batcher } from '../src/requests/batcher.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
-import { Pending } from '../src/requests/pending.js';
-import { StateQueue } from '../src/requests/state-queue.js';
+import { Pending } from '../src/requests/pending-request.js';
+import { StateQueue } from '../src/requests/read-round-queue.js';
 import { StateReader, type StateRequest } from '../src/requests/state-reader.js';
-import { RoundRobinQueue } from '../src/flow-control/concurrency-limiter.js';
+import { RoundRobinQueue } from '../src/flow-control/round-robin-queue.js';
+import { refusalOfCommand } from '../src/requests/client-commands.js';
 
 const [SMALL, ADMIN] = ['small', 'admin'] as const;
 const SCAN: StateRequest = {

@@ -14,11 +14,11 @@ import { test } from 'tap';
 import type { PeerMessage, Report } from '../src/wire/peer-codec.js';
 import { Membership } from '../src/membership/membership.js';
 import { Neighbors } from '../src/peers/neighbors.js';
-import { Pending } from '../src/requests/pending.js';
-import { durableThrough } from '../src/state/state-trust.js';
-import { Tracer } from '../src/replica-context.js';
-import type { MembershipHost } from '../src/membership/progress-tracker.js';
-import { Levels } from '../src/membership/levels.js';
+import { Pending } from '../src/requests/pending-request.js';
+import { Levels } from '../src/membership/cluster-version-manager.js';
+import { Tracer } from '../src/tracer.js';
+import { durableThrough } from '../src/state/durable-through.js';
+import type { MembershipDependencies } from '../src/membership/dependencies.js';
 
 const ALPHA = 8;
 const REPORT_TICKS = 2;
@@ -75,8 +75,8 @@ class Stage {
     for (const { replicaId } of configuration.members) if (replicaId !== 1) this.speaks(identity(replicaId));
   }
 
-  /** Builds the mock host through which Membership sees this fixture. */
-  host(readmit: 'auto' | 'manual', level: number, self = identity(1)): MembershipHost {
+  /** Builds the mock dependencies through which Membership sees this fixture. */
+  host(readmit: 'auto' | 'manual', level: number, self = identity(1)): MembershipDependencies {
     const live = (getters: Record<string, () => unknown>, rest: object = {}): object =>
       Object.defineProperties(
         rest,
@@ -114,7 +114,8 @@ class Stage {
       identity: self,
       options: { readmit, heartbeatMs: REPORT_TICKS, electionTimeoutMs: ELECTION_TICKS },
       ticks: (ms: number) => ms,
-      slowMs: 0,
+      slowMs: () => 0,
+      isDiskFull: () => this.isDiskFull,
       node,
       neighbours: this.neighbours,
       levels: new Levels(level, self, this.neighbours, () => node as PaxosNode),
@@ -125,12 +126,12 @@ class Stage {
         state: { rights: { nameOf: () => '' } },
       },
       driver: live({ marker: () => this.marker }, { takesWrites: true, cutThrough: 0 }),
-      keeper: live({ durableThrough: chosenThrough }),
+      durableThrough: chosenThrough,
       traffic: { send: (to: ReplicaId, message: PeerMessage) => this.sent.push({ to, message }) },
-      requests: { retry: (pending: Pending, why: string) => pending.fail('KVD_UNAVAILABLE', why) },
-      loop: { onFailure: ({ slot }: { slot: Slot }) => this.dismissed.push(slot) },
+      retry: (pending: Pending, why: string) => pending.fail('KVD_UNAVAILABLE', why),
+      onFailure: ({ slot }: { slot: Slot }) => this.dismissed.push(slot),
     };
-    return live({ isDiskFull: () => this.isDiskFull }, parts) as MembershipHost;
+    return parts as unknown as MembershipDependencies;
   }
 
   /** Connects the replica, which sends reports from now on. */

@@ -27,22 +27,22 @@ import type { ReplySink } from '../src/api.js';
 import { CatchUp } from '../src/log/catch-up.js';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
 import { SPLIT, StateDigests } from '../src/state/state-digests.js';
-import { ForwardDeduplicator } from '../src/requests/forwards.js';
-import { Housekeeper } from '../src/leadership/housekeeper.js';
+import { Housekeeper } from '../src/leadership/leader-maintenance.js';
 import { JournalTrimmer } from '../src/leadership/journal-trimmer.js';
 import { LogDriver } from '../src/log/log-driver.js';
 import { LogWindow } from '../src/log/log-window.js';
-import { Pending } from '../src/requests/pending.js';
-import { Levels } from '../src/membership/levels.js';
+import { Pending } from '../src/requests/pending-request.js';
+import { Levels, type VersionCheck } from '../src/membership/cluster-version-manager.js';
 import { Neighbors } from '../src/peers/neighbors.js';
 import { targetsAt } from '../src/leadership/retention.js';
 import type { HistoryMark, LogStore, StateMachine } from '../src/ports.js';
 import type { MessageOf } from '../src/wire/peer-codec.js';
-import { type RequestHost, RequestServer } from '../src/requests/request-server.js';
+import { type RequestServerDependencies, RequestServer } from '../src/requests/request-server.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
 import { StateReader } from '../src/requests/state-reader.js';
 import { SnapshotReceiver } from '../src/state/snapshot-receiver.js';
-import { StepTracer } from '../src/steps/steps.js';
+import { StepTracer } from '../src/live-trace/step-tracer.js';
+import { ForwardDeduplicator } from '../src/requests/forward-deduplicator.js';
 
 const KEEP_ALL = { keepRevisions: 0, keepMs: 0 };
 const NOT_COMPACTED = { compactRevision: 0, compactRevisionOf: () => 0 };
@@ -557,14 +557,14 @@ function requestsTo(leader: number): {
     steps: new StepTracer(1),
     ticks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },
-    levels: { whyTooNew: () => '', present: 0 },
+    levels: { whyTooNew: () => ({ type: 'passed' }), present: 0 },
     neighbours: { of: () => [] },
     traffic: {
       send: (_to: ReplicaId, { forwardId, request }: MessageOf<'forward'>) =>
         forwards.push({ id: forwardId, request }) > 0,
     },
   };
-  return { requests: new RequestServer(replica as unknown as RequestHost, 1), node, forwards };
+  return { requests: new RequestServer(replica as unknown as RequestServerDependencies, 1), node, forwards };
 }
 
 test("a follower forwards only a fair share of one token's large requests, and another token's requests immediately", async (t) => {
@@ -719,20 +719,28 @@ test('an established leader, not a lagging replica, decides whether the cluster 
       value: Buffer.from('1'),
     }),
   };
-  const judge = (at: Partial<PaxosNode>, request: Request = auth, token = NO_TOKEN): string | null => {
+  const judge = (at: Partial<PaxosNode>, request: Request = auth, token = NO_TOKEN): VersionCheck => {
     const node = { history, chosenThrough: 1, isLeading: false, isEstablished: false, leader: 0, ...at };
     const levels = new Levels(LEVEL, RECOVERED.identity, neighbours, () => node as PaxosNode);
     return levels.whyTooNew(request, token);
   };
-  t.equal(judge({}), '', 'without a leader the request waits for one');
-  t.equal(judge({ leader: 3 }), '', 'the leader is asked');
-  t.match(judge({ leader: 2 }), /needs level 2 of the cluster, which is at 0/, 'it would not understand');
+  t.equal(judge({}).type, 'passed', 'without a leader the request waits for one');
+  t.equal(judge({ leader: 3 }).type, 'passed', 'the leader is asked');
+  t.match(
+    judge({ leader: 2 }),
+    { type: 'too-low', message: /needs level 2 of the cluster, which is at 0/ },
+    'it would not understand',
+  );
   const leading = { isLeading: true, leader: 1 };
-  t.equal(judge(leading), null, 'a new leader first learns what was chosen');
-  t.match(judge({ ...leading, isEstablished: true }), /needs level 2/);
-  t.equal(judge(leading, put), '', 'a put needs no level');
-  t.equal(judge(leading, put, OWN_TOKEN), null, 'but with a token it may have to be written with it');
-  t.equal(judge({ ...leading, isEstablished: true }, put, OWN_TOKEN), '');
+  t.equal(judge(leading).type, 'undecided', 'a new leader first learns what was chosen');
+  t.match(judge({ ...leading, isEstablished: true }), { type: 'too-low', message: /needs level 2/ });
+  t.equal(judge(leading, put).type, 'passed', 'a put needs no level');
+  t.equal(
+    judge(leading, put, OWN_TOKEN).type,
+    'undecided',
+    'but with a token it may have to be written with it',
+  );
+  t.equal(judge({ ...leading, isEstablished: true }, put, OWN_TOKEN).type, 'passed');
   t.end();
 });
 

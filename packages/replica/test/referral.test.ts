@@ -4,7 +4,7 @@ import { test } from 'tap';
 import { referralFor, referralIn } from '../src/membership/referrals.js';
 import { Neighbors } from '../src/peers/neighbors.js';
 import type { Report } from '../src/wire/peer-codec.js';
-import type { MembershipHost } from '../src/membership/progress-tracker.js';
+import type { MembershipDependencies } from '../src/membership/dependencies.js';
 
 const identity = (replicaId: ReplicaId): Identity => ({ replicaId, incarnation: `${replicaId}`.repeat(32) });
 const voter = (id: ReplicaId): Member => ({ ...identity(id), role: 'voter', address: `h:${id}` });
@@ -35,12 +35,16 @@ const reportOf = (durableThrough: Slot, ...hears: Identity[]): Report => ({
 });
 
 test('a witness sends the current configuration only to replicas that cannot learn it otherwise', (t) => {
-  const witness = (durableThrough: number, cutThrough: number, latest?: ConfigurationAt): MembershipHost =>
+  const witness = (
+    durableThrough: number,
+    cutThrough: number,
+    latest?: ConfigurationAt,
+  ): MembershipDependencies =>
     ({
       node: { history: { latest }, chosenThrough: 91 },
-      keeper: { durableThrough },
+      durableThrough: () => durableThrough,
       driver: { cutThrough },
-    }) as MembershipHost;
+    }) as MembershipDependencies;
   const host = witness(90, 80, LATEST);
   const { configuration } = LATEST;
   t.strictSame(referralFor(reportOf(5, identity(3)), host), {

@@ -1,6 +1,6 @@
 import type { CommandResult } from '@kvd/protocol';
 import { test } from 'tap';
-import type { Pending } from '../src/requests/pending.js';
+import type { Pending } from '../src/requests/pending-request.js';
 import type { Watcher } from '../src/watches/watcher.js';
 import { type CurrentRevisionResult, WatchStarts } from '../src/watches/watch-starts.js';
 

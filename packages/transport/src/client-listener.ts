@@ -69,20 +69,15 @@ export class ClientListener implements ClientConnectionHost {
 
   /** Accepts or refuses an upgrade request to /client. */
   handleUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    const refusal = this.closed
-      ? 'stopping'
-      : this.connections.size >= this.limits.connectionsMax
-        ? 'full'
-        : null;
-    if (refusal !== null) {
+    const { connectionsMax } = this.limits;
+    if (this.closed || this.connections.size >= connectionsMax) {
       this.refused += 1;
-      const { connectionsMax } = this.limits;
       this.log('warn', 'client-refused', {
-        reason: refusal,
+        reason: this.closed ? 'stopping' : 'full',
         connections: this.connections.size,
         connectionsMax,
       });
-      refuseUpgrade(socket, refusal === 'full' ? 'too many connections' : 'stopping');
+      refuseUpgrade(socket, this.closed ? 'stopping' : 'too many connections');
       return;
     }
     const token = this.options.tokenOf(request);

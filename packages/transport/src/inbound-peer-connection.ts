@@ -24,10 +24,10 @@ import {
   checkCertificate,
   checkPeerHello,
   numberIn,
-  type PeerHost,
   type PeerHandshake,
   type Refusal,
-} from './peer-rules.js';
+} from './peer-handshake.js';
+import type { PeerHost } from './peer-host.js';
 
 /** What an inbound connection needs from the mesh that it belongs to. */
 export interface InboundPeerConnectionHost extends PeerHost {

@@ -32,10 +32,10 @@ import {
   checkCertificate,
   checkPeerHello,
   numberIn,
-  type PeerHost,
   type PeerHandshake,
   type PeerTls,
-} from './peer-rules.js';
+} from './peer-handshake.js';
+import type { PeerHost } from './peer-host.js';
 
 /** What a link needs from the mesh that it belongs to. */
 export interface PeerLinkHost extends PeerHost {

@@ -25,16 +25,10 @@ import { WebSocketServer } from 'ws';
 import { CLOSE, LivenessCheck, refuseUpgrade, serverOptions } from '@kvd/socket';
 import { LogLimiter } from './log-limits.js';
 import { InboundPeerConnection, type InboundPeerConnectionHost } from './inbound-peer-connection.js';
-import {
-  DEFAULT_PEER_LIMITS,
-  hasCertificate,
-  type PeerLimits,
-  type PeerHandshake,
-  type PeerTls,
-  type Refusal,
-} from './peer-rules.js';
+import { hasCertificate, type PeerHandshake, type PeerTls, type Refusal } from './peer-handshake.js';
 import { ZERO_PEER_COUNTS, type PeerCounts, PeerLink, type PeerLinkHost } from './peer-link.js';
 import { type DuplicateIncarnationReport, DuplicateIncarnationDetector } from './duplicate-incarnations.js';
+import { DEFAULT_PEER_LIMITS, type PeerLimits } from './peer-host.js';
 
 export interface PeerMeshOptions {
   readonly identity: Identity;

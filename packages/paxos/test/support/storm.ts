@@ -187,15 +187,14 @@ class Storm {
   private cutLinks(): void {
     const { cluster } = this;
     const kind = this.random();
-    if (kind < 0.4) cluster.partition(cluster.ids.filter(() => this.chance(0.4)));
-    else if (kind < 0.7)
-      for (const a of cluster.ids)
-        for (const b of cluster.ids)
-          if (this.chance(0.2)) cluster.block(a, b);
-          else {
-            const deaf = this.pick(cluster.ids);
-            for (const other of cluster.ids) cluster.block(other, deaf);
-          }
+    if (kind < 0.4) {
+      cluster.partition(cluster.ids.filter(() => this.chance(0.4)));
+    } else if (kind < 0.7) {
+      for (const a of cluster.ids) for (const b of cluster.ids) if (this.chance(0.2)) cluster.block(a, b);
+    } else {
+      const deaf = this.pick(cluster.ids);
+      for (const other of cluster.ids) cluster.block(other, deaf);
+    }
   }
 
   /** Wipes a replica, but only if every configuration that may be in force keeps a majority of its disks. */

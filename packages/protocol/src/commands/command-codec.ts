@@ -94,7 +94,7 @@ export interface CommandType {
    * 'inner': it depends on the inner command.
    */
   readonly twice: 'safe' | 'session' | 'inner';
-  /** The cluster version that this command requires (levels.ts). */
+  /** The cluster version that this command requires (cluster-version.ts). */
   readonly level: number;
   readonly fields: Codec<Command>;
 }

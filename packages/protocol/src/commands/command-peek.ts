@@ -55,7 +55,7 @@ export function isRetrySafe(bytes: Uint8Array): boolean {
   }
 }
 
-/** The cluster version that a command requires (levels.ts); 0 for bytes that are not a command. */
+/** The cluster version that a command requires (cluster-version.ts); 0 for bytes that are not a command. */
 export function levelOfCommand(bytes: Uint8Array): number {
   const plain = plainTypeOf(bytes);
   return plain === undefined ? deepestLevel(bytes) : plain.level;

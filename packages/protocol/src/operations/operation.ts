@@ -19,7 +19,7 @@ type Table<T extends Tagged> = Fields<Omit<T, 'type'>> | Codec<T>;
 export interface OperationEncoding<Op extends Tagged> {
   /** The number never changes: it is in the logs of running clusters. */
   readonly number: number;
-  /** Only commands of this cluster version or higher may contain this encoding (levels.ts). */
+  /** Only commands of this cluster version or higher may contain this encoding (cluster-version.ts). */
   readonly level: number;
   /** The field codecs reject invalid values, on both encoding and decoding. */
   readonly fields: Table<Op>;

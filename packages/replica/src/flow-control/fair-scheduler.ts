@@ -11,8 +11,8 @@
  */
 import { UsageByOwner, NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
 import type { TokenUse } from '../api.js';
-import { operationsOf } from './token-limits.js';
-import type { Pending } from '../requests/pending.js';
+import type { Pending } from '../requests/pending-request.js';
+import { operationsOf } from '../requests/client-commands.js';
 
 /** Work is measured in bytes. Each request, and each operation of a transaction, costs this much on top of its size. */
 const COMMAND_COST = 128;

@@ -113,24 +113,29 @@ function fastest(peers: readonly PeerHealth[]): { readonly id: ReplicaId; readon
   return best;
 }
 
+export type SlowLeaderDependencies = Pick<
+  ReplicaContext,
+  'identity' | 'options' | 'tracer' | 'node' | 'slowMs'
+>;
+
 /** Feeds the voters' reports to LeaderHealth, and transfers leadership when it decides so. */
 export class SlowLeader {
   private readonly health: LeaderHealth;
   private ticks = 0;
 
   constructor(
-    private readonly replica: ReplicaContext,
+    private readonly deps: SlowLeaderDependencies,
     private readonly standing: ProgressTracker,
   ) {
-    this.health = new LeaderHealth(replica.options.slowLeaderMs);
+    this.health = new LeaderHealth(deps.options.slowLeaderMs);
   }
 
   tick(): void {
     const { reportTicks } = this.standing;
     this.ticks += 1;
     if (this.ticks % reportTicks !== 0) return;
-    const { node, options, tracer } = this.replica;
-    const slowMs = node.isEstablished ? this.replica.slowMs : null;
+    const { node, options, tracer } = this.deps;
+    const slowMs = node.isEstablished ? this.deps.slowMs() : null;
     const to = this.health.tick(reportTicks * options.tickMs, slowMs, slowMs === null ? [] : this.peers());
     if (to === null) return;
     tracer.event('warn', 'slow-leader', { slowMs, to });
@@ -138,15 +143,15 @@ export class SlowLeader {
   }
 
   private peers(): PeerHealth[] {
-    const { replica, standing } = this;
-    const { configuration } = replica.node.history.latest ?? {};
-    if (!configuration || memberOf(configuration, replica.identity) === undefined) return [];
+    const { deps, standing } = this;
+    const { configuration } = deps.node.history.latest ?? {};
+    if (!configuration || memberOf(configuration, deps.identity) === undefined) return [];
     return configuration.members
       .filter(({ role, replicaId }) => role === 'voter' && replicaId !== standing.self)
       .map((member) => ({
         id: member.replicaId,
         slowMs: standing.isReachable(member) ? (standing.reports.of(member)?.slowMs ?? null) : null,
-        lag: Math.max(0, replica.node.chosenThrough - (standing.durableThrough(member) ?? 0)),
+        lag: Math.max(0, deps.node.chosenThrough - (standing.durableThrough(member) ?? 0)),
       }));
   }
 }

@@ -14,8 +14,8 @@ import {
   type Response,
   type ScheduleTime,
 } from '@kvd/protocol';
-import type { Tracer } from '../replica-context.js';
 import type { ClockReading, DueQueueWork, DueSchedule, StateMachine } from '../ports.js';
+import type { Tracer } from '../tracer.js';
 
 /** After the state machine has rejected a command, the schedules of its queue are not proposed for this long. */
 const REFUSED_BACKOFF_MS = 10_000;

@@ -9,8 +9,8 @@
  */
 import type { ReplicaId } from '@kvd/paxos';
 import type { MembersReport } from '@kvd/protocol';
-import type { Pending } from '../requests/pending.js';
-import type { MembershipHost } from './progress-tracker.js';
+import type { Pending } from '../requests/pending-request.js';
+import type { MembershipDependencies } from './dependencies.js';
 
 const FAILURES_MAX = 2;
 /** Failures are forgotten after this many election timeouts without another one. */
@@ -35,7 +35,7 @@ export class LeadershipTransfer {
   private readonly failures = new Map<ReplicaId, Failures>();
   private ticks = 0;
 
-  constructor(private readonly host: MembershipHost) {}
+  constructor(private readonly deps: MembershipDependencies) {}
 
   /** Why leadership may not be transferred to this replica now, or '' if it may. */
   whyRefused(successor: ReplicaId): string {
@@ -48,11 +48,11 @@ export class LeadershipTransfer {
     this.inProgress = request;
     // The outcome is unknown until there is a next leader.
     request.pending.entered = true;
-    this.host.node.step({ type: 'transfer', to: request.successor });
+    this.deps.node.step({ type: 'transfer', to: request.successor });
   }
 
   tick(): void {
-    const { node, identity } = this.host;
+    const { node, identity } = this.deps;
     this.ticks += 1;
     for (const [id, { forgetAtTick }] of this.failures)
       if (id === node.leader || this.ticks >= forgetAtTick) this.failures.delete(id);
@@ -72,13 +72,13 @@ export class LeadershipTransfer {
   }
 
   private retry({ pending, successor }: LeadershipTransferRequest, leader: ReplicaId): void {
-    const { host } = this;
+    const { deps } = this;
     const count = (this.failures.get(successor)?.count ?? 0) + 1;
-    const forgetAtTick = this.ticks + FORGET_AFTER_ELECTIONS * host.ticks(host.options.electionTimeoutMs);
+    const forgetAtTick = this.ticks + FORGET_AFTER_ELECTIONS * deps.ticks(deps.options.electionTimeoutMs);
     this.failures.set(successor, { count, forgetAtTick });
-    host.tracer.event('warn', 'leader-hand-over-failed', { to: successor, leader });
+    deps.tracer.event('warn', 'leader-hand-over-failed', { to: successor, leader });
     pending.entered = false;
     pending.waitsFor = `replica ${successor} did not take over leadership`;
-    host.requests.retry(pending, pending.waitsFor);
+    deps.retry(pending, pending.waitsFor);
   }
 }

@@ -1,8 +1,9 @@
 /** The leader's membership report: the members, their health, and the cluster's fault tolerance. */
 import type { Member, ReplicaId } from '@kvd/paxos';
 import type { MemberReport, MembersReport, PlanStep, WaitingReplica } from '@kvd/protocol';
-import { type MembershipStep, toleranceOf } from './changes.js';
-import type { MembershipHost, ProgressTracker } from './progress-tracker.js';
+import { type MembershipStep, toleranceOf } from './change-planner.js';
+import type { ProgressTracker } from './progress-tracker.js';
+import type { MembershipDependencies } from './dependencies.js';
 
 /** The leader's view of the latest change and of the members. */
 export interface MembershipView {
@@ -15,12 +16,12 @@ export interface MembershipView {
 
 export function buildMembersReport(
   membership: MembershipView,
-  host: MembershipHost,
+  deps: MembershipDependencies,
   steps: readonly MembershipStep[],
   message: string,
 ): MembersReport {
   const { slot, configuration } = membership.standing.latest;
-  const { leader, chosenThrough } = host.node;
+  const { leader, chosenThrough } = deps.node;
   return {
     slot,
     inForce: membership.isInForce,
@@ -28,10 +29,10 @@ export function buildMembersReport(
     leader,
     chosenThrough,
     acceptQuorum: configuration.acceptQuorum,
-    readmit: host.options.readmit ?? 'auto',
+    readmit: deps.options.readmit ?? 'auto',
     tolerance: toleranceOf(configuration, (identity) => membership.standing.whyMute(identity)),
-    members: configuration.members.map((member) => memberReport(member, membership, host)),
-    waiting: waitingOf(membership.standing, host).filter(
+    members: configuration.members.map((member) => memberReport(member, membership, deps)),
+    waiting: waitingOf(membership.standing, deps).filter(
       ({ incarnation }) => !membership.isLeaving(incarnation),
     ),
     steps: steps.map(planned),
@@ -43,9 +44,13 @@ function planned({ what, during, after, refused, forceable, warnings }: Membersh
   return { what, during, after, refused, forceable, warnings };
 }
 
-function memberReport(member: Member, membership: MembershipView, host: MembershipHost): MemberReport {
+function memberReport(
+  member: Member,
+  membership: MembershipView,
+  deps: MembershipDependencies,
+): MemberReport {
   const { replicaId: id, address, role, incarnation, promoteTo = null, replaces = 0 } = member;
-  const isSelf = incarnation === host.identity.incarnation;
+  const isSelf = incarnation === deps.identity.incarnation;
   const reachable = membership.standing.isReachable(member);
   const durableThrough = membership.standing.durableThrough(member);
   return {
@@ -55,17 +60,20 @@ function memberReport(member: Member, membership: MembershipView, host: Membersh
     incarnation,
     promoteTo,
     replaces,
-    leader: id === host.node.leader,
+    leader: id === deps.node.leader,
     reachable,
     durableThrough,
-    lag: durableThrough === null ? null : Math.max(0, host.node.chosenThrough - durableThrough),
-    slowMs: isSelf ? Math.round(host.slowMs) : (membership.standing.reports.of(member)?.slowMs ?? null),
+    lag: durableThrough === null ? null : Math.max(0, deps.node.chosenThrough - durableThrough),
+    slowMs: isSelf ? Math.round(deps.slowMs()) : (membership.standing.reports.of(member)?.slowMs ?? null),
     stranger: membership.standing.strangersOf(id)[0]?.identity.incarnation ?? '',
     note: membership.noteOn(id) || membership.standing.whyMute(member),
   };
 }
 
-function waitingOf(standing: ProgressTracker, { node, neighbours }: MembershipHost): WaitingReplica[] {
+function waitingOf(
+  standing: ProgressTracker,
+  { node, neighbours }: MembershipDependencies,
+): WaitingReplica[] {
   const { configuration } = standing.latest;
   const { members } = configuration;
   return neighbours

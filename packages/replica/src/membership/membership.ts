@@ -29,14 +29,15 @@ import {
 } from '@kvd/paxos';
 import type { MembersQuery } from '@kvd/protocol';
 import type { MessageOf, Report } from '../wire/peer-codec.js';
-import type { Pending } from '../requests/pending.js';
-import type { Tracer } from '../replica-context.js';
-import { readmitted, type Resolution, resolve } from './changes.js';
+import type { Pending } from '../requests/pending-request.js';
+import { readmitted, type Resolution, resolve } from './change-planner.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
 import { WitnessGuard } from './witness-guard.js';
 import { referralFor, referralIn } from './referrals.js';
-import { type MembershipHost, ProgressTracker } from './progress-tracker.js';
+import { ProgressTracker } from './progress-tracker.js';
 import { buildMembersReport } from './members-report.js';
+import type { Tracer } from '../tracer.js';
+import type { MembershipDependencies } from './dependencies.js';
 
 /** The target of a leadership transfer may take this fraction of the request's timeout to catch up. */
 const CATCH_UP_SHARE = 0.6;
@@ -77,15 +78,15 @@ export class Membership {
   private readonly node: PaxosNode;
   private readonly tracer: Tracer;
 
-  constructor(private readonly host: MembershipHost) {
-    this.node = host.node;
-    this.tracer = host.tracer;
-    this.standing = new ProgressTracker(host);
+  constructor(private readonly deps: MembershipDependencies) {
+    this.node = deps.node;
+    this.tracer = deps.tracer;
+    this.standing = new ProgressTracker(deps);
     this.guard = new WitnessGuard(this.node, this.standing);
-    this.transfer = new LeadershipTransfer(host);
+    this.transfer = new LeadershipTransfer(deps);
     // A replica that was never listed was never asked for a promise.
-    const { promised } = host.ports.log.recovered;
-    this.wasListed = this.node.history.names(host.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
+    const { promised } = deps.ports.log.recovered;
+    this.wasListed = this.node.history.names(deps.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
   }
 
   /** With a witness, no log is truncated above this slot. (W1) */
@@ -99,7 +100,7 @@ export class Membership {
   }
 
   tick(): void {
-    const { node, identity } = this.host;
+    const { node, identity } = this.deps;
     this.ticks += 1;
     this.guard.tick();
     this.wasListed ||= node.history.all.some(({ configuration }) => memberOf(configuration, identity));
@@ -127,8 +128,8 @@ export class Membership {
     // The sender was an established leader. What it saw on all disks is still there, whichever replica leads now.
     this.guard.hear({ through: report.heldThrough, slot: report.heldSlot });
     if (this.node.isEstablished) reports.setTargets(this.node.chosenThrough);
-    const referral = this.host.options.witness ? referralFor(report, this.host) : null;
-    if (referral !== null) this.host.traffic.send(from.replicaId, referral);
+    const referral = this.deps.options.witness ? referralFor(report, this.deps) : null;
+    if (referral !== null) this.deps.traffic.send(from.replicaId, referral);
   }
 
   /**
@@ -137,7 +138,7 @@ export class Membership {
    */
   onChosen(entries: readonly ChosenEntry[]): boolean {
     const referral = referralIn(entries, this.node.chosenThrough);
-    return referral !== null && this.host.neighbours.onReferral(referral);
+    return referral !== null && this.deps.neighbours.onReferral(referral);
   }
 
   /**
@@ -157,7 +158,7 @@ export class Membership {
   }
 
   onDismissed({ slot, incarnation }: MessageOf<'dismissed'>): void {
-    const { identity } = this.host;
+    const { identity } = this.deps;
     const { chosenThrough, history } = this.node;
     const { latest } = history;
     const isNamed = latest !== undefined && memberOf(latest.configuration, identity) !== undefined;
@@ -165,7 +166,7 @@ export class Membership {
     const knowsAll = latest !== undefined && chosenThrough >= slot + latest.configuration.alpha - 1;
     if (incarnation !== identity.incarnation || !this.wasListed || isNamed || !knowsAll) return;
     this.tracer.event('warn', 'removed', { slot });
-    this.host.loop.onFailure({ kind: 'removed', slot });
+    this.deps.onFailure({ kind: 'removed', slot });
   }
 
   /** Handles a membership request on the leader. */
@@ -190,7 +191,7 @@ export class Membership {
     });
     if (proposed.asked === null) return;
     if (taken) this.reply(proposed.asked, null, 'chosen');
-    else this.host.requests.retry(proposed.asked, 'another configuration was chosen first');
+    else this.deps.retry(proposed.asked, 'another configuration was chosen first');
   }
 
   /** The note that `kvctl member list` shows for a member that has a problem. */
@@ -242,7 +243,7 @@ export class Membership {
     ];
     this.proposed = null;
     this.asked = [];
-    for (const pending of asked) this.host.requests.retry(pending, 'no longer the leader');
+    for (const pending of asked) this.deps.retry(pending, 'no longer the leader');
   }
 
   private updateDone(): void {
@@ -274,14 +275,14 @@ export class Membership {
   private dismiss(): void {
     const { latest } = this.node.history;
     if (!latest || !this.isDone) return;
-    for (const { identity } of this.host.neighbours.strangers(latest.configuration)) {
+    for (const { identity } of this.deps.neighbours.strangers(latest.configuration)) {
       const successor = latest.configuration.members.find(
         ({ replicaId }) => replicaId === identity.replicaId,
       );
       // This may be the member itself, after losing its disk. While the incarnation that the configuration lists is
       // unreachable, this one may be readmitted, so it is not dismissed.
       if (successor && !this.standing.isReachable(successor)) continue;
-      this.host.traffic.send(identity.replicaId, {
+      this.deps.traffic.send(identity.replicaId, {
         type: 'dismissed',
         slot: latest.slot,
         incarnation: identity.incarnation,
@@ -304,7 +305,7 @@ export class Membership {
       // Reject before the timeout: a follower that forwarded the request could only report an unknown outcome.
       const isOver =
         query.change?.type === 'move-leader' &&
-        this.ticks - first.atTick > this.host.ticks(pending.request.timeoutMs * CATCH_UP_SHARE);
+        this.ticks - first.atTick > this.deps.ticks(pending.request.timeoutMs * CATCH_UP_SHARE);
       if (isOver) pending.fail('KVD_MEMBERS_REFUSED', pending.waitsFor);
       else this.asked.unshift(first);
     } else if (refusal !== '') pending.fail('KVD_MEMBERS_REFUSED', refusal);
@@ -322,7 +323,7 @@ export class Membership {
     const refusal = this.transfer.whyRefused(successor);
     if (refusal !== '') return pending.fail('KVD_MEMBERS_REFUSED', refusal);
     this.tracer.event('info', 'leader-hand-over', { to, ...this.requestedBy(pending) });
-    const report = buildMembersReport(this, this.host, [], '');
+    const report = buildMembersReport(this, this.deps, [], '');
     this.transfer.begin({ pending, successor, isNamed: to !== 0, report });
   }
 
@@ -350,10 +351,10 @@ export class Membership {
    */
   private raiseLevel(latest: ConfigurationAt): void {
     const { members } = latest.configuration;
-    const levels = members.map((member) => this.host.levels.ofMember(member));
+    const levels = members.map((member) => this.deps.levels.ofMember(member));
     const present = levelOf(latest.configuration);
     for (const [i, { replicaId }] of members.entries())
-      if ((levels[i] ?? this.host.levels.own) < this.host.levels.own)
+      if ((levels[i] ?? this.deps.levels.own) < this.deps.levels.own)
         this.refuse(replicaId, `runs an older version: the cluster stays at level ${present}`);
     const level = Math.min(...levels.map((each) => each ?? 0));
     if (level <= present) return;
@@ -363,13 +364,13 @@ export class Membership {
   private readmit(member: Member, members: readonly Member[]): boolean {
     const strangers = this.standing.strangersOf(member.replicaId);
     const [nonMember] = strangers;
-    if (nonMember === undefined || member.replicaId === this.host.identity.replicaId) return false;
+    if (nonMember === undefined || member.replicaId === this.deps.identity.replicaId) return false;
     const reason =
       (strangers.length > 1 ? 'two processes claim to be this member' : '') ||
       this.standing.whyNotReadmitted(member, nonMember) ||
       this.standing.whyNotYet(nonMember) ||
       this.standing.whyBehind(nonMember.identity) ||
-      (this.host.options.readmit === 'manual' ? 'it waits for kvctl member readmit' : '');
+      (this.deps.options.readmit === 'manual' ? 'it waits for kvctl member readmit' : '');
     if (reason !== '')
       return this.refuse(member.replicaId, `lost its disk and is not admitted again yet: ${reason}`);
     return this.proposeAlone(
@@ -393,8 +394,8 @@ export class Membership {
 
   /** Records a member's new address. The member may be the leader itself. */
   private move(member: Member, members: readonly Member[]): boolean {
-    const { neighbours } = this.host;
-    const isSelf = member.incarnation === this.host.identity.incarnation;
+    const { neighbours } = this.deps;
+    const isSelf = member.incarnation === this.deps.identity.incarnation;
     const address = isSelf ? neighbours.addressOf(member) : neighbours.with(member)?.address;
     if (address === undefined || address === member.address || this.standing.hasJustBegun) return false;
     const moved = withMember(members, { ...member, address });
@@ -439,7 +440,7 @@ export class Membership {
    * presented.
    */
   private requestedBy(asked: Pending | null): { readonly by?: string } {
-    const by = asked === null ? '' : this.host.ports.state.rights.nameOf(asked.token);
+    const by = asked === null ? '' : this.deps.ports.state.rights.nameOf(asked.token);
     return by === '' ? {} : { by };
   }
 
@@ -452,25 +453,25 @@ export class Membership {
    * Why it matters: when the leader is gone, only they can detect that a directory was rolled back. (S5)
    */
   private report(): void {
-    const { host, node } = this;
-    const { driver, keeper, neighbours, options } = host;
+    const { deps, node } = this;
+    const { driver, neighbours, options } = deps;
     this.ticksSinceReport = 0;
     if (!driver.takesWrites) node.step({ type: 'try-log' });
-    else if (keeper.durableThrough < node.chosenThrough) node.step({ type: 'persist-chosen-through' });
-    const leads = node.leader === host.identity.replicaId;
+    else if (deps.durableThrough() < node.chosenThrough) node.step({ type: 'persist-chosen-through' });
+    const leads = node.leader === deps.identity.replicaId;
     const report: Report = {
       type: 'report',
-      durableThrough: keeper.durableThrough,
+      durableThrough: deps.durableThrough(),
       heldThrough: node.isEstablished ? this.heldThrough : 0,
       heldSlot: node.history.latest?.slot ?? 0,
-      slowMs: driver.takesWrites && !host.isDiskFull ? Math.round(host.slowMs) : null,
+      slowMs: driver.takesWrites && !deps.isDiskFull() ? Math.round(deps.slowMs()) : null,
       witness: options.witness ?? false,
       hears: neighbours.all.map(({ identity }) => identity),
     };
     this.reportsToLeader += 1;
     const isDue = this.reportsToLeader >= TO_ALL_EVERY && driver.marker !== this.lastBroadcastMarker;
     const toAll = leads || node.leader === 0 || this.ticks <= this.introducedTick || isDue;
-    for (const id of toAll ? neighbours.ids : [node.leader]) host.traffic.send(id, report);
+    for (const id of toAll ? neighbours.ids : [node.leader]) deps.traffic.send(id, report);
     if (!toAll) return;
     this.reportsToLeader = 0;
     this.lastBroadcastMarker = driver.marker;
@@ -492,7 +493,7 @@ export class Membership {
     const steps = resolution?.type === 'steps' ? resolution.steps : [];
     pending.reply({
       type: 'members',
-      report: buildMembersReport(this, this.host, steps, message),
+      report: buildMembersReport(this, this.deps, steps, message),
     });
   }
 }

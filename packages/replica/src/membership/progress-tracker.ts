@@ -6,28 +6,16 @@ import type {
   Configuration,
   ConfigurationAt,
   Identity,
-  Incarnation,
   Member,
   PaxosNode,
   ReplicaId,
   Slot,
 } from '@kvd/paxos';
-import type { ReplicaContext } from '../replica-context.js';
-import type { ReplicaFailure } from '../api.js';
-import type { Pending } from '../requests/pending.js';
-import type { Report } from '../wire/peer-codec.js';
+import { Reports } from './reports.js';
+import type { MembershipDependencies } from './dependencies.js';
 
 /** A replica is keeping up if it holds what was chosen this many reports ago. */
 const REPORTS_BACK = 5;
-
-/** The parts of the replica that membership depends on. */
-export interface MembershipHost extends ReplicaContext {
-  /** Through this slot the replica has every chosen value on its disk. */
-  readonly keeper: { readonly durableThrough: Slot };
-  /** Retries a request, here or at the next leader. */
-  readonly requests: { retry(pending: Pending, why: string): void };
-  readonly loop: { onFailure(failure: ReplicaFailure): void };
-}
 
 /** A connected replica that the configuration does not list, or lists with another incarnation. */
 export interface NonMember {
@@ -48,16 +36,16 @@ export class ProgressTracker {
   /** chosenThrough at the last few reports. */
   private recentlyChosen: Slot[] = [];
 
-  constructor(private readonly host: MembershipHost) {
-    this.node = host.node;
-    this.reportTicks = host.ticks(host.options.heartbeatMs);
-    this.electionTicks = host.ticks(host.options.electionTimeoutMs);
+  constructor(private readonly deps: MembershipDependencies) {
+    this.node = deps.node;
+    this.reportTicks = deps.ticks(deps.options.heartbeatMs);
+    this.electionTicks = deps.ticks(deps.options.electionTimeoutMs);
     this.reports = new Reports(this.reportTicks * 4);
   }
 
   tick(): void {
     this.reports.tick();
-    for (const { identity } of this.host.neighbours.all) this.reports.sees(identity);
+    for (const { identity } of this.deps.neighbours.all) this.reports.sees(identity);
   }
 
   /** Called on every tick of an established leader. */
@@ -87,7 +75,7 @@ export class ProgressTracker {
   }
 
   get self(): ReplicaId {
-    return this.host.identity.replicaId;
+    return this.deps.identity.replicaId;
   }
 
   /** The configurations that govern the slots from the next one on, ascending. */
@@ -96,7 +84,7 @@ export class ProgressTracker {
   }
 
   private isSelf({ incarnation }: Identity): boolean {
-    return incarnation === this.host.identity.incarnation;
+    return incarnation === this.deps.identity.incarnation;
   }
 
   /** Is the replica connected, and does it report? */
@@ -107,22 +95,22 @@ export class ProgressTracker {
   /** Why the replica cannot vote now, or '' if it can. */
   whyMute(identity: Identity): string {
     if (!this.isReachable(identity)) {
-      const isReplaced = this.host.ports.transport.isReplaced?.(identity.replicaId);
+      const isReplaced = this.deps.ports.transport.isReplaced?.(identity.replicaId);
       return `cannot be reached${isReplaced ? ': another cluster answered at its address, and its log says why' : ''}`;
     }
     const takesWrites = this.isSelf(identity)
-      ? this.host.driver.takesWrites && !this.host.isDiskFull
+      ? this.deps.driver.takesWrites && !this.deps.isDiskFull()
       : this.reports.of(identity)?.slowMs !== null;
     return takesWrites ? '' : 'cannot vote: its log takes no writes';
   }
 
   /** Is the replica connected? It may not have reported yet. */
   isConnected(identity: Identity): boolean {
-    return this.isSelf(identity) || this.host.neighbours.with(identity) !== undefined;
+    return this.isSelf(identity) || this.deps.neighbours.with(identity) !== undefined;
   }
 
   durableThrough(identity: Identity): Slot | null {
-    return this.isSelf(identity) ? this.host.keeper.durableThrough : this.reports.durableThrough(identity);
+    return this.isSelf(identity) ? this.deps.durableThrough() : this.reports.durableThrough(identity);
   }
 
   /**
@@ -163,7 +151,7 @@ export class ProgressTracker {
   }
 
   strangersOf(id: ReplicaId): NonMember[] {
-    return this.host.neighbours
+    return this.deps.neighbours
       .strangers(this.node.history.latest?.configuration)
       .filter(({ identity }) => identity.replicaId === id)
       .map(({ identity, address }) => ({
@@ -192,99 +180,5 @@ export class ProgressTracker {
     // A new leader may not have heard from the listed incarnation yet.
     if (this.hasJustBegun) return 'the leader was only just elected';
     return '';
-  }
-}
-
-interface ReportRecord {
-  readonly identity: Identity;
-  report: Report;
-  atTick: number;
-  /**
-   * The catch-up target: the last slot that the leader knew to be chosen when it first heard of the reporting replica.
-   * Null if we do not lead, or are not established.
-   */
-  target: Slot | null;
-  /** True if the report may predate the replica's last restart. */
-  isOld: boolean;
-}
-
-/**
- * The last report of every replica, and when each was last seen. From these a leader knows which replicas have caught
- * up, which are reachable, and which incarnations are alive. Everything is keyed by incarnation, because what a lost
- * disk once held implies nothing about the new one.
- */
-export class Reports {
-  private readonly heard = new Map<Incarnation, ReportRecord>();
-  /** The tick at which an incarnation was last seen by any replica. */
-  private readonly seen = new Map<Incarnation, number>();
-  private nowTick = 0;
-
-  /** @param freshTicks how long a report stays valid */
-  constructor(private readonly freshTicks: number) {}
-
-  tick(): void {
-    this.nowTick += 1;
-    for (const [incarnation, { atTick }] of this.heard)
-      if (this.nowTick - atTick > 100 * this.freshTicks) this.heard.delete(incarnation);
-    for (const [incarnation, atTick] of this.seen)
-      if (this.nowTick - atTick > 100 * this.freshTicks) this.seen.delete(incarnation);
-  }
-
-  on(identity: Identity, report: Report): void {
-    const target = this.heard.get(identity.incarnation)?.target ?? null;
-    this.heard.set(identity.incarnation, { identity, report, atTick: this.nowTick, target, isOld: false });
-    this.sees(identity);
-    for (const other of report.hears) this.sees(other);
-  }
-
-  /**
-   * Called for a new connection, which may follow a restart that found the state lost. The replica must report again
-   * how far its durable data goes.
-   */
-  onConnected({ incarnation }: Identity): void {
-    const heard = this.heard.get(incarnation);
-    if (heard !== undefined) heard.isOld = true;
-  }
-
-  /** Records that this incarnation is alive. */
-  sees({ incarnation }: Identity): void {
-    this.seen.set(incarnation, this.nowTick);
-  }
-
-  ticksSinceSeen({ incarnation }: Identity): number {
-    return this.nowTick - (this.seen.get(incarnation) ?? Number.NEGATIVE_INFINITY);
-  }
-
-  /** The replica's last report, if it is fresh and not from before a restart; else null. */
-  of(identity: Identity): Report | null {
-    const heard = this.heard.get(identity.incarnation);
-    if (!heard || heard.isOld || heard.identity.replicaId !== identity.replicaId) return null;
-    return this.nowTick - heard.atTick <= this.freshTicks ? heard.report : null;
-  }
-
-  /**
-   * The slot through which the replica's disk holds everything. It does not decrease before a restart. Null if the
-   * replica has not reported since then.
-   */
-  durableThrough({ incarnation }: Identity): Slot | null {
-    const heard = this.heard.get(incarnation);
-    return heard === undefined || heard.isOld ? null : heard.report.durableThrough;
-  }
-
-  /**
-   * Called while this replica is an established leader. Replicas that it hears of from now on must catch up to what it
-   * knows.
-   */
-  setTargets(chosenThrough: Slot): void {
-    for (const heard of this.heard.values()) heard.target ??= chosenThrough;
-  }
-
-  /** Called when the leadership ends. */
-  dropTargets(): void {
-    for (const heard of this.heard.values()) heard.target = null;
-  }
-
-  target({ incarnation }: Identity): Slot | null {
-    return this.heard.get(incarnation)?.target ?? null;
   }
 }

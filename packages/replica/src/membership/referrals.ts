@@ -3,8 +3,8 @@
  * many changes may know no member other than a witness, which cannot bring it up to date.
  */
 import type { Chosen, ChosenEntry, Configuration } from '@kvd/paxos';
-import type { MembershipHost } from './progress-tracker.js';
 import type { Report } from '../wire/peer-codec.js';
+import type { MembershipDependencies } from './dependencies.js';
 
 /**
  * A witness's response to a report, or null if there is none.
@@ -16,10 +16,11 @@ import type { Report } from '../wire/peer-codec.js';
  */
 export function referralFor(
   { hears, durableThrough }: Report,
-  { node, driver, keeper }: MembershipHost,
+  deps: Pick<MembershipDependencies, 'node' | 'driver' | 'durableThrough'>,
 ): Chosen | null {
+  const { node, driver } = deps;
   const { latest } = node.history;
-  if (!latest || latest.slot > keeper.durableThrough) return null;
+  if (!latest || latest.slot > deps.durableThrough()) return null;
   const { slot, configuration } = latest;
   if (durableThrough >= Math.min(slot, driver.cutThrough)) return null;
   const heard = new Set(hears.map(({ incarnation }) => incarnation));

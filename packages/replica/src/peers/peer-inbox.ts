@@ -2,18 +2,26 @@
 import type { Identity, MarkerNumber, Message } from '@kvd/paxos';
 import { errorResponse } from '@kvd/protocol';
 import type { ReplicaComponents } from '../components.js';
-import { ForwardDeduplicator } from '../requests/forwards.js';
 import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
 import type { ChangeNotifier } from '../change-notifier.js';
+import { ForwardDeduplicator } from '../requests/forward-deduplicator.js';
+
+export interface PeerInboxDependencies
+  extends Pick<
+    ReplicaComponents,
+    'ports' | 'steps' | 'node' | 'traffic' | 'membership' | 'keeper' | 'requests'
+  > {
+  readonly notices: Pick<ChangeNotifier, 'updatePeers'>;
+}
 
 export class PeerInbox {
   readonly forwardsTaken = new ForwardDeduplicator();
 
-  constructor(private readonly replica: ReplicaComponents & { readonly notices: ChangeNotifier }) {}
+  constructor(private readonly deps: PeerInboxDependencies) {}
 
   /** @param marker the sender's last durable write, when it sent this */
   take(from: Identity, marker: MarkerNumber, message: PeerMessage): void {
-    const { requests, keeper, node, membership } = this.replica;
+    const { requests, keeper, node, membership } = this.deps;
     switch (message.type) {
       case 'forward':
       case 'forward-asked':
@@ -35,7 +43,7 @@ export class PeerInbox {
         membership.onReport(from, message);
         return;
       case 'owner-message':
-        this.replica.ports.listeners?.onOwnerMessage?.(from.replicaId, message.topic, message.body);
+        this.deps.ports.listeners?.onOwnerMessage?.(from.replicaId, message.topic, message.body);
         return;
       case 'dismissed':
         membership.onDismissed(message);
@@ -47,7 +55,7 @@ export class PeerInbox {
 
   /** Handles a message of the Paxos protocol itself. */
   private stepCore(from: Identity, marker: MarkerNumber, message: Message): void {
-    const { steps, keeper, node, membership, notices } = this.replica;
+    const { steps, keeper, node, membership, notices } = this.deps;
     if (message.type === 'take-over') steps.because(`replica ${from.replicaId} handed over to it`);
     keeper.onPeerMessage(from.replicaId, message);
     steps.onMessage(from.replicaId, message);
@@ -61,7 +69,7 @@ export class PeerInbox {
    * that is trusted, so a removed replica could otherwise request anything.
    */
   private takeForward(from: Identity, message: MessageOf<'forward' | 'forward-asked'>): void {
-    const { traffic, node, ports, requests } = this.replica;
+    const { traffic, node, ports, requests } = this.deps;
     const token = message.type === 'forward-asked' ? message.token : undefined;
     const sink = traffic.forwardSink(from.replicaId, token);
     const members = node.history.latest?.configuration.members ?? [];
@@ -82,7 +90,7 @@ export class PeerInbox {
       ballot.counter > 0
         ? { type: 'notice', ballot, chosenThrough: appliedThrough }
         : { type: 'chosen', entries: [], chosenThrough: appliedThrough };
-    this.replica.node.step({ type: 'message', from, marker, message });
-    this.replica.requests.onForwardReply(from.replicaId, forwardId, response, appliedThrough);
+    this.deps.node.step({ type: 'message', from, marker, message });
+    this.deps.requests.onForwardReply(from.replicaId, forwardId, response, appliedThrough);
   }
 }

@@ -7,8 +7,8 @@ import { type CommandResult, hasCapacityFor, UsageByOwner, type TokenId } from '
 import { compareLeaders, encodeBatch, type LeaderBallot, peekBatchBallot } from '../wire/batch.js';
 import type { ClusterClock } from '../leadership/cluster-clock.js';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
-import type { Pending } from './pending.js';
-import { RoundRobinQueue } from '../flow-control/concurrency-limiter.js';
+import type { Pending } from './pending-request.js';
+import { RoundRobinQueue } from '../flow-control/round-robin-queue.js';
 
 interface ProposedBatch {
   readonly ballot: LeaderBallot;

@@ -4,7 +4,7 @@
  */
 import type { JobsPage, JobsRequest } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
-import type { Pending } from './pending.js';
+import type { Pending } from './pending-request.js';
 
 /** The key that identifies what the request waits for. */
 export function waitsFor({ queue, of, name }: Pick<JobsRequest, 'queue' | 'of' | 'name'>): string {

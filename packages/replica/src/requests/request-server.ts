@@ -25,33 +25,38 @@ import {
 } from '@kvd/protocol';
 import type { ReplySink } from '../api.js';
 import type { ClockReading, StateMachine } from '../ports.js';
-import { TokenLimits, withToken } from '../flow-control/token-limits.js';
+import { RateLimiter } from '../flow-control/rate-limiter.js';
 import { Batcher } from './batcher.js';
 import { FairScheduler } from '../flow-control/fair-scheduler.js';
-import { Forwards, DeferredResponses } from './forwards.js';
+import { Forwards, type ForwardingDependencies } from './request-forwarder.js';
 import { JobLongPoll } from './job-long-poll.js';
-import { deadlineOf, type Outstanding, Pending } from './pending.js';
-import { StateQueue } from './state-queue.js';
+import { deadlineOf, type Outstanding, Pending } from './pending-request.js';
+import { StateQueue } from './read-round-queue.js';
 import { StateReader } from './state-reader.js';
 import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';
 import { WorkerPresence } from './worker-presence.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { Membership } from '../membership/membership.js';
-import type { StateKeeper } from '../state/state-keeper.js';
-import type { Serving } from '../serving.js';
+import type { StateKeeper } from '../state/state-manager.js';
+import type { Serving } from '../serving-status.js';
+import { DeferredResponses } from './deferred-responses.js';
+import { withToken } from './client-commands.js';
 
 const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
 const SWEEP_TICKS = 5;
 /** How many requests may be unanswered at once. */
 const OUTSTANDING_MAX = 100_000;
 
-/** The parts of the replica that the request server depends on. */
-export interface RequestHost extends ReplicaContext {
-  readonly membership: Membership;
-  readonly keeper: StateKeeper;
+export interface RequestServerDependencies
+  extends ForwardingDependencies,
+    Pick<ReplicaContext, 'ports' | 'node' | 'clock'> {
+  readonly membership: Pick<Membership, 'ask' | 'wantsQuiet'>;
+  readonly keeper: Pick<StateKeeper, 'onReadFailure'>;
   readonly serving: Serving;
-  readonly own: { send(command: Uint8Array, done: (response: Response) => void): void };
-  readonly loop: { drain(): void };
+  /** Sends a command to the leader on this replica's own behalf. */
+  readonly sendInternal: (command: Uint8Array, done: (response: Response) => void) => void;
+  /** Runs the main loop. */
+  readonly drain: () => void;
 }
 
 export class RequestServer {
@@ -62,7 +67,7 @@ export class RequestServer {
   /** Number of commands in the slot that was applied last. */
   lastCommands = 0;
   private readonly outstanding: Outstanding = { count: 0 };
-  readonly limits: TokenLimits;
+  readonly limits: RateLimiter;
   readonly shares: FairScheduler;
   private readonly batcher: Batcher;
   private readonly stateQueue = new StateQueue();
@@ -84,32 +89,31 @@ export class RequestServer {
   private agreedMs = 0;
 
   constructor(
-    private readonly replica: RequestHost,
+    private readonly deps: RequestServerDependencies,
     firstForwardId: number,
   ) {
-    const { tickMs, batchBytes, batchCommands } = replica.options;
-    this.node = replica.node;
-    this.state = replica.ports.state;
+    const { tickMs, batchBytes, batchCommands } = deps.options;
+    this.node = deps.node;
+    this.state = deps.ports.state;
     this.tickMs = tickMs;
-    this.limits = new TokenLimits(this.outstanding, () => this.state.rights, tickMs);
-    this.shares = new FairScheduler(tickMs, () => replica.steps.nowMs());
+    this.limits = new RateLimiter(this.outstanding, () => this.state.rights, tickMs);
+    this.shares = new FairScheduler(tickMs, () => deps.steps.nowMs());
     const limits = { batchBytes, batchCommands, queueBytesMax: QUEUE_BYTES_MAX };
-    this.batcher = new Batcher(limits, replica.clock, this.shares);
+    this.batcher = new Batcher(limits, deps.clock, this.shares);
     this.reader = new StateReader(
       this.state,
       {
         isReadable: (slot) =>
-          (replica.serving.refusal ?? replica.serving.staleRefusal) === null &&
-          this.state.appliedThrough >= slot,
+          (deps.serving.refusal ?? deps.serving.staleRefusal) === null && this.state.appliedThrough >= slot,
         retry: (pending, why) => this.retry(pending, why),
-        onFailure: (error) => replica.keeper.onReadFailure(error),
+        onFailure: (error) => deps.keeper.onReadFailure(error),
       },
       this.shares,
     );
     this.jobLongPoll = new JobLongPoll(this.state, (pending) => this.readStale(pending));
-    this.presence = new WorkerPresence(this.state, (command, done) => replica.own.send(command, done));
-    this.forwards = new Forwards(replica, firstForwardId, this.shares);
-    this.told = new DeferredResponses((slot) => replica.serving.isApplied(slot));
+    this.presence = new WorkerPresence(this.state, deps.sendInternal);
+    this.forwards = new Forwards(deps, firstForwardId, this.shares);
+    this.told = new DeferredResponses((slot) => deps.serving.isApplied(slot));
   }
 
   get unanswered(): number {
@@ -120,19 +124,19 @@ export class RequestServer {
 
   /** Returns the pending request, or null if it was rejected immediately. */
   request(sink: ReplySink, requestId: number, request: Request, forwarded: boolean): Pending | null {
-    const outstanding = this.limits.take(sink.token ?? NO_TOKEN, request, OUTSTANDING_MAX);
-    if (typeof outstanding === 'string') {
-      sink.reply(requestId, errorResponse('KVD_OVERLOADED', outstanding));
+    const admission = this.limits.admit(sink.token ?? NO_TOKEN, request, OUTSTANDING_MAX);
+    if (admission.type === 'rejected') {
+      sink.reply(requestId, errorResponse('KVD_OVERLOADED', admission.message));
       return null;
     }
-    const { steps } = this.replica;
+    const { steps } = this.deps;
     const pending = new Pending(
       sink,
       requestId,
       request,
       deadlineOf(request, this),
       forwarded,
-      outstanding,
+      admission.outstanding,
       this.nowTick === 0 ? Number.NaN : this.wallMs,
     );
     this.requests.push(pending);
@@ -146,15 +150,15 @@ export class RequestServer {
   }
 
   private route(pending: Pending): void {
-    const { serving, levels, identity } = this.replica;
+    const { serving, levels, identity } = this.deps;
     if (pending.answered) return;
     if (pending.isTooLate(this)) return pending.expire();
     const { request } = pending;
     const refusal = serving.refusal;
     if (refusal !== null) return pending.fail(refusal.code, refusal.message);
-    const tooNew = levels.whyTooNew(request, pending.token);
-    if (tooNew === null) this.held.push(pending);
-    else if (tooNew !== '') pending.fail('KVD_LEVEL_TOO_LOW', tooNew);
+    const version = levels.whyTooNew(request, pending.token);
+    if (version.type === 'undecided') this.held.push(pending);
+    else if (version.type === 'too-low') pending.fail('KVD_LEVEL_TOO_LOW', version.message);
     else if ('consistency' in request && request.consistency === 'stale') this.readStale(pending);
     else if (this.node.isLeading) this.lead(pending);
     else if (pending.forwarded)
@@ -173,7 +177,7 @@ export class RequestServer {
     pending.attempts += 1;
     const { request } = pending;
     if (request.type === 'members' && pending.changes && !this.mayRequireAuth)
-      this.replica.membership.ask(pending, request);
+      this.deps.membership.ask(pending, request);
     else if (request.type !== 'mutate' || this.state.readsRanges(request.command))
       this.stateQueue.add(pending);
     // A command that appears to be forbidden waits for a state that is recent enough to decide. It must not fill the
@@ -188,7 +192,7 @@ export class RequestServer {
    * enabled.
    */
   private get mayRequireAuth(): boolean {
-    return this.state.rights.enabled || this.replica.levels.present >= TOKENS_LEVEL;
+    return this.state.rights.enabled || this.deps.levels.present >= TOKENS_LEVEL;
   }
 
   private enqueue(pending: Pending, command: Uint8Array): void {
@@ -208,7 +212,7 @@ export class RequestServer {
    */
   private toLog(pending: Pending, command: Uint8Array): Uint8Array | null {
     try {
-      return withToken(command, pending.token, this.replica.levels.present);
+      return withToken(command, pending.token, this.deps.levels.present);
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;
       pending.fail(error.code, error.message);
@@ -217,7 +221,7 @@ export class RequestServer {
   }
 
   private readStale(pending: Pending): void {
-    const refusal = this.replica.serving.staleRefusal;
+    const refusal = this.deps.serving.staleRefusal;
     if (refusal === null) this.serve(pending, this.state.appliedThrough);
     else pending.fail(refusal.code, refusal.message);
   }
@@ -230,10 +234,10 @@ export class RequestServer {
       const refusal = this.refusalOf(pending);
       if (refusal !== null) pending.fail(refusal.code, refusal.message);
       else if (request.type === 'mutate') this.foresee(pending, request.command);
-      else if (request.type === 'members') this.replica.membership.ask(pending, request);
+      else if (request.type === 'members') this.deps.membership.ask(pending, request);
       else if (request.type === 'jobs') this.serveJobs(pending, request);
       else if (request.type === 'cluster-version')
-        pending.reply({ type: 'cluster-version', version: this.replica.levels.present });
+        pending.reply({ type: 'cluster-version', version: this.deps.levels.present });
       else this.reader.read(pending, request, slot, this.now);
     } catch (error) {
       this.reader.fail(pending, error as Error);
@@ -253,7 +257,7 @@ export class RequestServer {
   }
 
   private get now(): ClockReading {
-    return { clusterMs: this.replica.clock.read(this.state.clusterMs), wallMs: this.agreedMs };
+    return { clusterMs: this.deps.clock.read(this.state.clusterMs), wallMs: this.agreedMs };
   }
 
   /** Permission check as of the last applied slot: why the request is forbidden, or null if it is allowed. */
@@ -278,7 +282,7 @@ export class RequestServer {
           if (pending.answered) return;
           if (refusal !== null) pending.reply({ type: 'result', result: refusal });
           else this.proposeOrRetry(pending, command);
-          this.replica.loop.drain();
+          this.deps.drain();
         });
       } catch (error) {
         release();
@@ -309,13 +313,13 @@ export class RequestServer {
 
   private get wantsToPropose(): boolean {
     const { batcher, node } = this;
-    if (!batcher.hasNext || !node.canPropose || this.replica.membership.wantsQuiet) return false;
+    if (!batcher.hasNext || !node.canPropose || this.deps.membership.wantsQuiet) return false;
     return (node.diskIsIdle && batcher.isWorthASlot) || batcher.isFull;
   }
 
   /** Commands that accumulated while the disk was busy go into one slot. A full batch does not wait for the disk. */
   private proposeBatches(): void {
-    const { clock, steps } = this.replica;
+    const { clock, steps } = this.deps;
     while (this.wantsToPropose) {
       const ballot = this.node.leadingBallot as Ballot;
       const { clusterMs } = this.state;
@@ -359,10 +363,10 @@ export class RequestServer {
   private pumpInNextTurn(): void {
     if (this.isPumpScheduled) return;
     this.isPumpScheduled = true;
-    this.replica.ports.endOfTurn(() => {
+    this.deps.ports.endOfTurn(() => {
       this.isPumpScheduled = false;
       this.shares.onNextTurn();
-      this.replica.loop.drain();
+      this.deps.drain();
     });
   }
 

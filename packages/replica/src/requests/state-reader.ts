@@ -8,12 +8,12 @@ import {
   type MutateRequest,
   type Request,
   type Response,
-  type Revision,
 } from '@kvd/protocol';
 import type { ClockReading, StateMachine } from '../ports.js';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
-import type { Pending } from './pending.js';
+import type { Pending } from './pending-request.js';
 import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';
+import { RevisionsBySlot } from './revisions-by-slot.js';
 
 /** The requests that can be served from the state alone. */
 export type StateRequest = Exclude<
@@ -139,27 +139,5 @@ export class StateReader {
     }
     pending.fail('KVD_STORAGE', `this replica could not read its state: ${error.message}`);
     this.host.onFailure(error);
-  }
-}
-
-/** More slots than can be applied between the confirmation of a read and its response. */
-const SLOTS = 4096;
-
-/**
- * The revision after each of the most recently applied slots. The state may be ahead of the slot at which a read was
- * confirmed, and a watch "from now" must start exactly at that slot.
- */
-export class RevisionsBySlot {
-  private readonly slots = new Float64Array(SLOTS);
-  private readonly revisions = new Float64Array(SLOTS);
-
-  onApplied(slot: Slot, revision: Revision): void {
-    this.slots[slot % SLOTS] = slot;
-    this.revisions[slot % SLOTS] = revision;
-  }
-
-  /** Returns null if the slot was applied too long ago, or was covered by a snapshot. */
-  after(slot: Slot): Revision | null {
-    return this.slots[slot % SLOTS] === slot ? (this.revisions[slot % SLOTS] ?? null) : null;
   }
 }

@@ -10,7 +10,7 @@
  *        +----------------------------> fetch ------------------------> trusted
  *          a majority disagrees               a peer's snapshot is installed
  */
-import type { ReplicaId, Slot } from '@kvd/paxos';
+import type { ReplicaId } from '@kvd/paxos';
 
 export type Trust =
   | {
@@ -131,21 +131,4 @@ export class StateTrust {
       reloadedAtTick: how === 'reload' ? this.ticks : Number.NEGATIVE_INFINITY,
     };
   }
-}
-
-// The durable position of this replica.
-
-/**
- * The last slot through which every value is on disk, in the state or in the log.
- *
- * A state that is not trusted does not count, whatever it reports. The log alone is enough if nothing that the state
- * lacks was truncated from it.
- */
-export function durableThrough(
-  isTrusted: boolean,
-  state: { readonly durableThrough: Slot },
-  log: { readonly chosenThrough: Slot; readonly cutThrough: Slot },
-): Slot {
-  const inState = isTrusted ? state.durableThrough : 0;
-  return inState >= log.cutThrough ? log.chosenThrough : Math.min(inState, log.chosenThrough);
 }

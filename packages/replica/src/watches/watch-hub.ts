@@ -41,10 +41,9 @@ import {
 } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';
 import type { StateMachine } from '../ports.js';
-import type { Pending } from '../requests/pending.js';
-import { ProgressSchedule, SlowClients, WatchClient, Watcher, type WatchGroup } from './watcher.js';
-import { hasCode, RecentRevisions, WatchReads } from './watch-reads.js';
-import type { Tracer } from '../replica-context.js';
+import type { Pending } from '../requests/pending-request.js';
+import { WatchClient, Watcher, type WatchGroup } from './watcher.js';
+import { hasCode, WatchReads } from './watch-reads.js';
 import {
   type Change,
   changesOfPage,
@@ -53,8 +52,13 @@ import {
   type EventChunk,
   SharedEventChunks,
 } from './watch-messages.js';
-import { MissedChanges, WatchRanges } from './watch-ranges.js';
+import { WatchRanges } from './watch-ranges.js';
 import { type CurrentRevisionResult, type CurrentRevisionError, WatchStarts } from './watch-starts.js';
+import type { Tracer } from '../tracer.js';
+import { ProgressSchedule } from './progress-schedule.js';
+import { SlowClients } from './slow-clients.js';
+import { RecentRevisions } from './recent-revisions.js';
+import { MissedChanges } from './missed-changes.js';
 
 /** A watcher without events gets a progress notification at about this interval. */
 const PROGRESS_MS = 5_000;

@@ -3,9 +3,7 @@
  * prefixes, a change costs a few lookups instead of ten thousand comparisons: single-key ranges are found by key,
  * prefix ranges by prefix, and only the rest are compared one by one. Watchers of the same range share a group.
  */
-import type { Revision, RevisionEvents } from '@kvd/protocol';
 import { WatchGroup } from './watcher.js';
-import { type Change, keyOf } from './watch-messages.js';
 
 /** The bounds are key strings, with one character per byte: they sort like the bytes, and can be used as map keys. */
 interface OpenRange {
@@ -109,32 +107,4 @@ function prefixEnd(prefix: string): string {
 
 function keyStringOf(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
-}
-
-const NONE: readonly Change[] = [];
-
-/** Finds the changes that watchers missed, once for all that missed the same ones. */
-export class MissedChanges {
-  private readonly byGroup = new Map<WatchGroup, Change[]>();
-
-  /** @param revisions all revisions from `from` on */
-  constructor(
-    readonly from: Revision,
-    revisions: readonly RevisionEvents[],
-    ranges: Pick<WatchRanges, 'find'>,
-  ) {
-    for (const { revision, events } of revisions)
-      for (const [index, event] of events.entries())
-        ranges.find(keyOf(event), (group) => this.add(group, { revision, index, event }));
-  }
-
-  of(group: WatchGroup): readonly Change[] {
-    return this.byGroup.get(group) ?? NONE;
-  }
-
-  private add(group: WatchGroup, change: Change): void {
-    const changes = this.byGroup.get(group);
-    if (changes === undefined) this.byGroup.set(group, [change]);
-    else changes.push(change);
-  }
 }

@@ -13,7 +13,7 @@
  * Watches share one request as long as no change arrives between them.
  */
 import { type ErrorCode, type Response, type Revision, revisionMade } from '@kvd/protocol';
-import type { Pending } from '../requests/pending.js';
+import type { Pending } from '../requests/pending-request.js';
 import type { Watcher } from './watcher.js';
 
 /** The result of requesting the cluster's current revision. */

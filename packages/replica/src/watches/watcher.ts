@@ -1,6 +1,6 @@
 /**
- * The state of a watch (its range, its position in the history, and its client), slow-client detection, and the
- * schedule of progress notifications. WatchHub makes all decisions about a watch.
+ * The state of a watch (its range, its position in the history, and its client). WatchHub makes
+ * all decisions about a watch.
  */
 import type { HistoryPosition, Revision, WatchMessage, WatchRequest } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';
@@ -141,117 +141,5 @@ export class Watcher {
   /** Everything below the revision was delivered, or did not concern this watcher. */
   advanceTo(revision: Revision): void {
     if (this.position.revision < revision) this.position = { revision, index: 0 };
-  }
-}
-
-/** A client that has not read for this long is notified that it is behind. */
-const BEHIND_MS = 1_000;
-/** After this time the stalled watches of a client are ended. */
-const TOO_SLOW_MS = 60_000;
-
-export interface SlowClientsHandler {
-  /** The client has read its buffered data, and the watcher may resume. */
-  resume(watcher: Watcher): void;
-  /** Called once per tick while the client has not read. It may end the watcher. */
-  onWait(watcher: Watcher): void;
-  /** Notifies the watcher that it is behind. */
-  onBehind(watcher: Watcher): void;
-  /** All stalled watches of the client are to be ended. */
-  onTooSlow(client: WatchClient, message: string): void;
-}
-
-/**
- * Slow-client detection, for clients that read more slowly than their watches produce events. Their watches are stalled
- * until the client has read, and ended if it does not. The limits are here; WatchHub stalls and ends the watches.
- */
-export class SlowClients {
-  private readonly clients = new Set<WatchClient>();
-  private readonly behindTicks: number;
-  private readonly tooSlowTicks: number;
-
-  constructor(
-    tickMs: number,
-    private readonly handler: SlowClientsHandler,
-  ) {
-    this.behindTicks = Math.ceil(BEHIND_MS / tickMs);
-    this.tooSlowTicks = Math.ceil(TOO_SLOW_MS / tickMs);
-  }
-
-  add(watcher: Watcher): void {
-    watcher.client.stalled.add(watcher);
-    this.clients.add(watcher.client);
-  }
-
-  remove(watcher: Watcher): void {
-    const { client } = watcher;
-    client.stalled.delete(watcher);
-    if (client.stalled.size > 0) return;
-    client.cloggedTicks = 0;
-    this.clients.delete(client);
-  }
-
-  tick(): void {
-    // Iterate over a copy: a watcher that resumes and stalls again is added back at the end of the set.
-    const clients = [...this.clients];
-    for (const client of clients) {
-      if (client.isDrained) this.resumeAll(client);
-      else this.wait(client);
-    }
-  }
-
-  /** Resumes watchers round-robin. Those that could not be resumed stay ahead of those that stall again. */
-  private resumeAll(client: WatchClient): void {
-    client.cloggedTicks = 0;
-    for (const watcher of client.stalled) {
-      if (client.isClogged) return;
-      this.handler.resume(watcher);
-    }
-  }
-
-  private wait(client: WatchClient): void {
-    client.cloggedTicks += 1;
-    if (client.cloggedTicks > this.tooSlowTicks) {
-      const message = `${client.sink.bufferedBytes} bytes were not read for ${TOO_SLOW_MS / 1000} s`;
-      this.handler.onTooSlow(client, message);
-      return;
-    }
-    const isBehind = client.cloggedTicks === this.behindTicks;
-    for (const watcher of client.stalled) {
-      if (isBehind) this.handler.onBehind(watcher);
-      this.handler.onWait(watcher);
-    }
-  }
-}
-
-/**
- * A timer wheel for progress messages: each watcher is due once per rotation, and watchers are spread out so that no
- * tick has many of them.
- */
-export class ProgressSchedule {
-  private readonly places: Set<Watcher>[];
-  private readonly placeOf = new Map<Watcher, Set<Watcher>>();
-  private now = 0;
-  private nextBucket = 0;
-
-  constructor(ticks: number) {
-    this.places = Array.from({ length: ticks }, () => new Set<Watcher>());
-  }
-
-  add(watcher: Watcher): void {
-    const bucket = this.places[this.nextBucket] as Set<Watcher>;
-    this.nextBucket = (this.nextBucket + 1) % this.places.length;
-    bucket.add(watcher);
-    this.placeOf.set(watcher, bucket);
-  }
-
-  remove(watcher: Watcher): void {
-    this.placeOf.get(watcher)?.delete(watcher);
-    this.placeOf.delete(watcher);
-  }
-
-  /** The watchers that are due now. */
-  tick(): Iterable<Watcher> {
-    this.now = (this.now + 1) % this.places.length;
-    return this.places[this.now] as Set<Watcher>;
   }
 }

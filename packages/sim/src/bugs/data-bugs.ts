@@ -215,7 +215,7 @@ export const DATA_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'rolling-upgrade',
     replica: ({ levels }) => {
-      levels.whyTooNew = () => '';
+      levels.whyTooNew = () => ({ type: 'passed' });
     },
     ...inClass(modelOf, 'levelAt', (_, model) => () => model.level),
   },

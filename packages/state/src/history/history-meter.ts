@@ -1,6 +1,6 @@
 /**
  * Tracks how much space the history takes and when it was written. The leader uses this to decide what to compact
- * (housekeeper.ts). There is one meter for the system keyspace and one for all other keys (system-keyspace.ts in protocol).
+ * (leader-maintenance.ts). There is one meter for the system keyspace and one for all other keys (system-keyspace.ts in protocol).
  *
  * A meter keeps a small number of marks, each a sample of a past moment. It drops a mark where they are densest, so
  * that each covers about the same share of the retained history.

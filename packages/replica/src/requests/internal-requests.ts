@@ -1,15 +1,19 @@
 /** Internal requests, which a replica sends to the cluster on its own behalf. */
 import { NO_TOKEN, OWN_TOKEN, type Response } from '@kvd/protocol';
 import type { CurrentRevisionResult } from '../watches/watch-starts.js';
-import type { Pending } from './pending.js';
+import type { Pending } from './pending-request.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { RequestServer } from './request-server.js';
 
 /** The timeout of the commands that a leader proposes on its own behalf. */
 const COMMAND_MS = 2_000;
 
+export interface InternalRequestDependencies extends Pick<ReplicaContext, 'ports' | 'node' | 'levels'> {
+  readonly requests: Pick<RequestServer, 'request'>;
+}
+
 export class OwnRequests {
-  constructor(private readonly replica: ReplicaContext & { readonly requests: RequestServer }) {}
+  constructor(private readonly deps: InternalRequestDependencies) {}
 
   /** Proposes an internal command on the leader. `done` is called when it has been executed or has timed out. */
   readonly propose = (command: Uint8Array, done: (response: Response) => void): void => {
@@ -23,9 +27,9 @@ export class OwnRequests {
 
   private mutate(command: Uint8Array, done: (response: Response) => void, isLocal: boolean): void {
     const request = { type: 'mutate', timeoutMs: COMMAND_MS, command } as const;
-    const token = this.replica.ports.state.rights.enabled ? OWN_TOKEN : NO_TOKEN;
+    const token = this.deps.ports.state.rights.enabled ? OWN_TOKEN : NO_TOKEN;
     const reply = (_: number, response: Response): void => done(response);
-    this.replica.requests.request({ reply, token }, 0, request, isLocal);
+    this.deps.requests.request({ reply, token }, 0, request, isLocal);
   }
 
   /**
@@ -33,7 +37,7 @@ export class OwnRequests {
    * the revision that this replica knows.
    */
   askNow(timeoutMs: number, answer: (now: CurrentRevisionResult) => void): void {
-    const { node, levels, requests } = this.replica;
+    const { node, levels, requests } = this.deps;
     if (!node.isLeading && node.leader !== 0 && !levels.isPrompt(node.leader))
       return answer({ type: 'not-asked' });
     let pending: Pending | null = null;

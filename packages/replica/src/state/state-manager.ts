@@ -18,15 +18,17 @@ import type { ReplicaOptions, ReplicaPorts, ReplicaStatus } from '../api.js';
 import { LogTruncator } from '../log/log-truncator.js';
 import type { LogDriver } from '../log/log-driver.js';
 import { logHeadOf } from '../log/log-head.js';
-import type { ReplicaContext, Tracer } from '../replica-context.js';
+import type { ReplicaContext } from '../replica-context.js';
 import { Applier, type ApplierHandler } from './applier.js';
 import { ApplyError, type ApplyFailure, ApplyFailureTracker } from './apply-failure.js';
 import { StateDigests } from './state-digests.js';
-import { durableThrough, StateTrust } from './state-trust.js';
+import { StateTrust } from './state-trust.js';
 import { SnapshotReceiver } from './snapshot-receiver.js';
 import { SnapshotSender } from './snapshot-sender.js';
 import type { PeerMessage } from '../wire/peer-codec.js';
 import type { Membership } from '../membership/membership.js';
+import type { Tracer } from '../tracer.js';
+import { durableThrough } from './durable-through.js';
 
 const SNAPSHOT_TIMEOUT_MS = 30_000;
 /** The interval between attempts to repair the state. */
@@ -37,15 +39,26 @@ const RELOAD_PROBATION_MS = 60_000;
 /** The snapshot id of a message that carries only the head of the log. */
 const HEAD_ONLY = 1;
 
-/** The parts of the replica that the state keeper depends on. */
-export interface KeeperHost extends ReplicaContext {
-  readonly membership: Membership;
-  readonly loop: {
-    onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void;
-    onSkipped(slot: Slot): void;
-    onTrust(error: Error | null): void;
-    progress(): void;
-  };
+export interface StateManagerDependencies
+  extends Pick<
+    ReplicaContext,
+    | 'options'
+    | 'ports'
+    | 'tracer'
+    | 'node'
+    | 'driver'
+    | 'neighbours'
+    | 'traffic'
+    | 'logReadFrom'
+    | 'isStopped'
+    | 'ticks'
+  > {
+  readonly membership: Pick<Membership, 'heldThrough'>;
+  /** Callbacks into the main loop, which documents them. */
+  readonly onApplied: (entry: ChosenEntry, results: readonly CommandResult[]) => void;
+  readonly onSkipped: (slot: Slot) => void;
+  readonly onTrust: (error: Error | null) => void;
+  readonly onProgress: () => void;
 }
 
 export class StateKeeper {
@@ -75,22 +88,22 @@ export class StateKeeper {
   private readonly driver: LogDriver;
   private readonly tracer: Tracer;
 
-  constructor(private readonly replica: KeeperHost) {
-    const { options, ports, node, driver } = replica;
+  constructor(private readonly deps: StateManagerDependencies) {
+    const { options, ports, node, driver } = deps;
     const { state, log } = ports;
     this.options = options;
     this.ports = ports;
     this.node = node;
     this.driver = driver;
-    this.tracer = replica.tracer;
-    const send = (to: ReplicaId, message: PeerMessage): void => void replica.traffic.send(to, message);
-    const timeoutTicks = replica.ticks(SNAPSHOT_TIMEOUT_MS);
-    this.trust = new StateTrust(replica.ticks(RELOAD_PROBATION_MS));
+    this.tracer = deps.tracer;
+    const send = (to: ReplicaId, message: PeerMessage): void => void deps.traffic.send(to, message);
+    const timeoutTicks = deps.ticks(SNAPSHOT_TIMEOUT_MS);
+    this.trust = new StateTrust(deps.ticks(RELOAD_PROBATION_MS));
     this.applyFailures = new ApplyFailureTracker(state);
     this.digests = new StateDigests(options.digestSlots);
     const handler: ApplierHandler = {
       onApplied: (entry, results) => this.onApplied(entry, results),
-      onAppliedLate: () => replica.loop.progress(),
+      onAppliedLate: () => deps.onProgress(),
       onStateBehindLog: () => {
         if (this.snapshotBackoffTicks === 0) this.startSnapshot(this.anyPeer());
       },
@@ -102,11 +115,11 @@ export class StateKeeper {
     this.sender = new SnapshotSender(state, timeoutTicks, send, (error) => this.onSnapshotUnreadable(error));
     this.receiver = new SnapshotReceiver(
       state,
-      replica.ticks(options.electionTimeoutMs),
+      deps.ticks(options.electionTimeoutMs),
       timeoutTicks,
       {
         send,
-        isConnected: (peer) => replica.neighbours.has(peer),
+        isConnected: (peer) => deps.neighbours.has(peer),
         onRefused: (from) => {
           this.lastPeerWithoutSnapshot = from;
         },
@@ -118,8 +131,8 @@ export class StateKeeper {
     );
     this.cutter = new LogTruncator(options.snapshotSlots, state, node, driver, {
       keepFrom: () => this.sender.keepFrom,
-      readFrom: () => replica.logReadFrom(),
-      heldThrough: () => replica.membership.heldThrough,
+      readFrom: deps.logReadFrom,
+      heldThrough: () => deps.membership.heldThrough,
     });
   }
 
@@ -180,7 +193,7 @@ export class StateKeeper {
         if (message.headOnly) this.sendHead(from);
         else if (this.trust.isTrusted && !this.options.witness) this.sender.onFetch(from, message);
         // Refuse immediately, so that two replicas that both need repair do not wait for each other.
-        else this.replica.traffic.send(from, { type: 'snapshot-gone', snapshotId: message.snapshotId });
+        else this.deps.traffic.send(from, { type: 'snapshot-gone', snapshotId: message.snapshotId });
         return;
       case 'snapshot-chunk':
         return this.receiver.onChunk(from, message);
@@ -202,11 +215,11 @@ export class StateKeeper {
 
   /** Sends the start of our log to a witness. (W2) */
   sendHead(to: ReplicaId): void {
-    const head = logHeadOf(this.driver, this.node.history, this.replica.membership.heldThrough);
-    if (head === null) this.replica.traffic.send(to, { type: 'snapshot-gone', snapshotId: 0 });
+    const head = logHeadOf(this.driver, this.node.history, this.deps.membership.heldThrough);
+    if (head === null) this.deps.traffic.send(to, { type: 'snapshot-gone', snapshotId: 0 });
     else {
       const whole = { snapshotId: HEAD_ONLY, sequence: 0, last: true, records: new Uint8Array(0) } as const;
-      this.replica.traffic.send(to, { type: 'snapshot-chunk', ...whole, ...head });
+      this.deps.traffic.send(to, { type: 'snapshot-chunk', ...whole, ...head });
     }
   }
 
@@ -225,7 +238,7 @@ export class StateKeeper {
    */
   private anyPeer(but?: ReplicaId): ReplicaId | null {
     const members = this.node.history.latest?.configuration.members ?? [];
-    const ids = this.replica.neighbours.ids.filter(
+    const ids = this.deps.neighbours.ids.filter(
       (id) => members.find(({ replicaId }) => replicaId === id)?.role !== 'witness',
     );
     const others = ids.length > 1 ? ids.filter((id) => id !== but) : ids;
@@ -256,15 +269,15 @@ export class StateKeeper {
     this.digests.reset();
     this.node.digest = this.digests.own;
     this.node.step({ type: 'snapshot-installed', slot, configurations });
-    this.replica.loop.onSkipped(slot);
+    this.deps.onSkipped(slot);
     this.resumeTrusted('snapshot');
-    this.replica.loop.progress();
+    this.deps.onProgress();
   }
 
   private onAborted(reason: string, whileInstalling: boolean): void {
     this.tracer.event('warn', 'snapshot-aborted', { reason });
     // Back off, because the next peer may have nothing to offer either.
-    this.snapshotBackoffTicks = this.replica.ticks(this.options.electionTimeoutMs);
+    this.snapshotBackoffTicks = this.deps.ticks(this.options.electionTimeoutMs);
     if (!this.trust.isTrusted) this.trust.onNoSnapshot(whileInstalling);
     // The failed store must be reopened. It could take a long time until a flush fails and reveals that.
     else if (whileInstalling && !this.isLearnerDown) this.onInstallFailure(reason);
@@ -307,7 +320,7 @@ export class StateKeeper {
         this.finishInstall(recovered());
         if (this.trust.isTrusted) this.applier.resume();
       }
-      this.replica.loop.progress();
+      this.deps.onProgress();
     });
   }
 
@@ -316,7 +329,7 @@ export class StateKeeper {
   /** A client, a watcher or a snapshot could not read the state. */
   onReadFailure(error: Error): void {
     // A reload interrupts all readers, and after shutdown the stores are closed. Errors are meaningless then.
-    if (this.replica.stopped || this.isLearnerDown || this.trust.repair?.type === 'reloading') return;
+    if (this.deps.isStopped() || this.isLearnerDown || this.trust.repair?.type === 'reloading') return;
     if (this.anyPeer() !== null) this.onFailure(error);
     // No other replica has a state, and reloading this one would not improve it. So keep serving what can be read.
     else this.tracer.event('error', 'state-read-failed', { error: error.message });
@@ -354,7 +367,7 @@ export class StateKeeper {
     this.isDistrustedForBug = cause instanceof ApplyError;
     this.applier.pause();
     this.tracer.event('error', 'state-distrusted', { reason: this.trust.reason });
-    this.replica.loop.onTrust(cause);
+    this.deps.onTrust(cause);
   }
 
   /** Trusts the state again, and resumes from its current position. */
@@ -364,7 +377,7 @@ export class StateKeeper {
       this.ports.listeners?.onStateRebuilt?.(this.trust.reason);
     this.trust.onMended(how);
     this.applier.resume();
-    if (!wasTrusted) this.replica.loop.onTrust(null);
+    if (!wasTrusted) this.deps.onTrust(null);
   }
 
   private repair(): void {
@@ -372,7 +385,7 @@ export class StateKeeper {
     if (repair === null || repair.type === 'reloading' || this.receiver.active || this.isLearnerDown) return;
     this.repairTicks += 1;
     const everyMs = this.applyFailure === null ? REPAIR_EVERY_MS : STUCK_REPAIR_EVERY_MS;
-    if (this.repairTicks % this.replica.ticks(everyMs) !== 0) return;
+    if (this.repairTicks % this.deps.ticks(everyMs) !== 0) return;
     if (repair.type === 'reload') return this.reload();
     const peer = repair.from || this.anyPeer();
     if (peer !== null) this.startSnapshot(peer);
@@ -401,7 +414,7 @@ export class StateKeeper {
       else if (isTrustworthy && appliedThrough > this.node.chosenThrough)
         this.onInstalled(appliedThrough, configurations);
       else if (isTrustworthy) this.resumeTrusted('reload');
-      this.replica.loop.progress();
+      this.deps.onProgress();
     });
   }
 
@@ -411,7 +424,7 @@ export class StateKeeper {
     this.digests.onApplied(entry.slot, () => this.ports.state.stateHash);
     this.updateDigest();
     this.cutter.onApplied(entry);
-    this.replica.loop.onApplied(entry, results);
+    this.deps.onApplied(entry, results);
   }
 
   /** A follower reports its own hash. A leader reports the majority's, and also compares its own state with that. */

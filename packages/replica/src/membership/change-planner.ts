@@ -30,8 +30,7 @@ export type Resolution =
   | { readonly type: 'later'; readonly message: string }
   /** The first step is proposed now. The leader takes the others automatically when they become possible. */
   | { readonly type: 'steps'; readonly steps: readonly MembershipStep[] }
-  /** A leadership transfer to `successor`. */
-  /** `to` is the requested target, where 0 lets the leader choose the most suitable successor. */
+  /** A leadership transfer to `successor`. `to` is the requested target, or 0 to let the leader choose. */
   | { readonly type: 'hand-over'; readonly to: ReplicaId; readonly successor: ReplicaId };
 
 const nothing = (message: string): Resolution => ({ type: 'nothing', message });

@@ -2,11 +2,11 @@
  * Request forwarding to the leader. Each forwarded request is tracked here until its response arrives or it may have
  * been lost.
  *
- * A request that must not be sent twice waits for its response until it times out. The other two classes in this file
- * cover the later stages of a forwarded request: the leader deduplicates it, and its response is deferred until this
- * replica's state has caught up.
+ * A request that must not be sent twice waits for its response until it times out. The leader deduplicates
+ * forwarded requests (forward-deduplicator.ts), and each response is deferred until this replica's state has caught up
+ * (deferred-responses.ts).
  */
-import type { ReplicaId, Slot } from '@kvd/paxos';
+import type { ReplicaId } from '@kvd/paxos';
 import {
   UsageByOwner,
   NO_TOKEN,
@@ -19,9 +19,9 @@ import {
   TOKENS_LEVEL,
 } from '@kvd/protocol';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
-import type { Pending } from './pending.js';
-import { RoundRobinQueue } from '../flow-control/concurrency-limiter.js';
+import type { Pending } from './pending-request.js';
 import type { ReplicaContext } from '../replica-context.js';
+import { RoundRobinQueue } from '../flow-control/round-robin-queue.js';
 
 /** The leader gets this many election timeouts to respond before a request is retransmitted. */
 const RESEND_ELECTIONS = 4;
@@ -38,6 +38,11 @@ interface SentForward {
   bytes: number;
 }
 
+export type ForwardingDependencies = Pick<
+  ReplicaContext,
+  'identity' | 'options' | 'steps' | 'neighbours' | 'levels' | 'traffic' | 'ticks'
+>;
+
 export class Forwards {
   private readonly sent = new Map<number, SentForward>();
   private readonly bytesOnLink = new UsageByOwner();
@@ -47,7 +52,7 @@ export class Forwards {
   private readonly resendTicks: number;
 
   constructor(
-    private readonly replica: ReplicaContext,
+    private readonly deps: ForwardingDependencies,
     /**
      * Starts at a random number. The leader may still respond over the current connection to a request from before our
      * restart, and that must not be mistaken for the response to a new one.
@@ -55,7 +60,7 @@ export class Forwards {
     public nextId: number,
     private readonly shares: Pick<FairScheduler, 'areOn'>,
   ) {
-    this.resendTicks = replica.ticks(replica.options.electionTimeoutMs) * RESEND_ELECTIONS;
+    this.resendTicks = deps.ticks(deps.options.electionTimeoutMs) * RESEND_ELECTIONS;
   }
 
   /**
@@ -88,9 +93,9 @@ export class Forwards {
    */
   send(pending: Pending, to: ReplicaId, attempt: Request, nowTick: number): boolean {
     const forwardId = this.nextId++;
-    const isKnown = to !== 0 && to !== this.replica.identity.replicaId;
+    const isKnown = to !== 0 && to !== this.deps.identity.replicaId;
     if (!isKnown || !this.transmit(to, forwardId, attempt, pending)) return false;
-    if (pending.watched !== null) this.replica.steps.onForwarded(pending.watched.name, to, forwardId);
+    if (pending.watched !== null) this.deps.steps.onForwarded(pending.watched.name, to, forwardId);
     pending.attempts += 1;
     pending.forwardId = forwardId;
     pending.sentTick = nowTick;
@@ -102,7 +107,7 @@ export class Forwards {
 
   /** The token is not sent to a replica that does not support tokens. Authentication cannot be enabled in that case. */
   private transmit(to: ReplicaId, forwardId: number, request: Request, { token }: Pending): boolean {
-    const { traffic, levels, neighbours } = this.replica;
+    const { traffic, levels, neighbours } = this.deps;
     if (token === NO_TOKEN || neighbours.of(to).some(({ level }) => level < TOKENS_LEVEL))
       return traffic.send(to, { type: 'forward', forwardId, request });
     const sentToken = sentIdOf(token, levels.present);
@@ -169,88 +174,3 @@ export class Forwards {
 
 /** The leader may hold these requests for a long time, during which they put no load on the connection. */
 const mayLastLong = ({ type }: Request): boolean => type === 'jobs' || type === 'members';
-
-/** A replica numbers its forwards consecutively, so a duplicate is among the most recent ones. */
-const DEDUPLICATION_WINDOW = 1024;
-
-/**
- * Deduplicates requests forwarded by other replicas, so that each is processed once.
- *
- * Rule: a second delivery of the same frame is dropped without a response.
- * Why: an attempt may have only one response. The first delivery may already be in a slot when the second is rejected,
- *   because leadership or the state was lost in between. Then "nothing was done" would be reported for a command that
- *   may yet be chosen. (PROTOCOL, "Exactly once")
- *
- * kvd's connections do not duplicate frames, but safety must not depend on that.
- */
-export class ForwardDeduplicator {
-  /**
-   * For each peer, a ring buffer of the most recent forward ids, indexed by the id modulo the buffer's size. 0 marks an
-   * empty entry.
-   */
-  private readonly byPeer = new Map<ReplicaId, Float64Array>();
-
-  /** Returns false if this request was seen before. After a restart, a peer starts from another random number. */
-  take(from: ReplicaId, forwardId: number): boolean {
-    let taken = this.byPeer.get(from);
-    if (taken === undefined) {
-      taken = new Float64Array(DEDUPLICATION_WINDOW);
-      this.byPeer.set(from, taken);
-    }
-    const index = forwardId % DEDUPLICATION_WINDOW;
-    if (taken[index] === forwardId) return false;
-    taken[index] = forwardId;
-    return true;
-  }
-}
-
-interface DeferredResponse {
-  readonly pending: Pending;
-  /** The leader had applied this slot when it responded. */
-  readonly slot: Slot;
-}
-
-/**
- * The leader's responses to requests that this replica forwarded. Each is deferred until this replica has applied the
- * slots that it depends on.
- *
- * Rule: a replica's response to a client is never newer than the replica's own state.
- * Why it matters: the client may next do a stale read here, or start a watch from the current revision. It would miss
- *   its own change, or be notified of it as if it were new.
- *
- * A request that times out first gets the response that is known by then. A replica that is far behind, because it is
- * joining or was offline, delays nothing: it responds immediately.
- */
-export class DeferredResponses {
-  /** The deferred responses, in ascending order of slot. */
-  private waiting: DeferredResponse[] = [];
-
-  /** @param isApplied returns false if a read of this replica's state would not reflect the slot yet, but soon will */
-  constructor(readonly isApplied: (slot: Slot) => boolean) {}
-
-  /** Sends the response stored in the request once the slot is applied. */
-  add(pending: Pending, slot: Slot): void {
-    if (this.isApplied(slot)) {
-      pending.tellKnown();
-      return;
-    }
-    // Almost always appends: only a new leader may be behind its predecessor.
-    const before = this.waiting.findLastIndex((each) => each.slot <= slot);
-    this.waiting.splice(before + 1, 0, { pending, slot });
-  }
-
-  /** Called when slots were applied, or this replica's state cannot be read any more. */
-  pump(): void {
-    const [first] = this.waiting;
-    if (first === undefined || !this.isApplied(first.slot)) return;
-    const next = this.waiting.findIndex(({ slot }) => !this.isApplied(slot));
-    for (const { pending } of this.waiting.splice(0, next < 0 ? this.waiting.length : next))
-      pending.tellKnown();
-  }
-
-  /** Drops the requests that have since been answered or abandoned. */
-  sweep(): void {
-    if (this.waiting.some(({ pending }) => pending.answered))
-      this.waiting = this.waiting.filter(({ pending }) => !pending.answered);
-  }
-}

@@ -6,14 +6,8 @@
  * until its causes have been emitted (causesOf). If a cause does not arrive in time, it is considered lost, and the
  * step is marked `untold`.
  */
-import {
-  type ReportedStep,
-  type StepName,
-  namesOf,
-  causesOf,
-  proposalOf,
-  ClockShifts,
-} from './happens-before.js';
+import { type ReportedStep, type StepName, namesOf, causesOf, proposalOf } from './happens-before.js';
+import { ClockShifts } from './clock-shifts.js';
 
 export type { ReportedStep };
 

@@ -5,7 +5,7 @@
  */
 import type { ConfirmedRead, Slot } from '@kvd/paxos';
 import type { TokenId } from '@kvd/protocol';
-import type { Pending } from './pending.js';
+import type { Pending } from './pending-request.js';
 
 interface ReadGroup {
   readonly requests: readonly Pending[];

@@ -23,7 +23,7 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import type { ReplySink } from '../api.js';
-import type { WatchedRequest } from '../steps/step.js';
+import type { WatchedRequest } from '../live-trace/step.js';
 
 /** The number of unanswered requests, shared by all requests of a replica. */
 export interface Outstanding {

@@ -13,13 +13,13 @@ import {
   sameBallot,
   type Slot,
   type Value,
-  ZERO_BALLOT,
 } from '@kvd/paxos';
 import { errorIn, requestSummary, type Response, type Revision } from '@kvd/protocol';
 import type { Recorder } from '../ports.js';
-import type { Pending } from '../requests/pending.js';
+import type { Pending } from '../requests/pending-request.js';
 import { decodeBatch } from '../wire/batch.js';
 import type { RequestName, Step } from './step.js';
+import { VoteTracker } from './vote-tracker.js';
 
 interface Proposal {
   readonly ballot: Ballot;
@@ -210,48 +210,4 @@ function attemptName(from: ReplicaId, forwardId: number): RequestName {
 function endOf(response: Response): Pick<Extract<Step, { type: 'answered' }>, 'revision' | 'error'> {
   const answer = response.type === 'result' ? response.result : response;
   return { revision: 'revision' in answer ? answer.revision : null, error: errorIn(response)?.code ?? null };
-}
-
-/** Tracks which votes have reached this leader, so that observers can see which votes chose a slot. */
-export class VoteTracker {
-  /** The ballot at which this replica last proposed. */
-  ballot: Ballot = ZERO_BALLOT;
-  private readonly slots = new Map<Slot, ReplicaId[]>();
-  private promised: Ballot = ZERO_BALLOT;
-  private promisers: ReplicaId[] = [];
-
-  /** @param ballot `counter.replica`, of this replica */
-  promisesFor(ballot: string): readonly ReplicaId[] {
-    return formatBallot(this.promised) === ballot ? [...this.promisers] : [];
-  }
-
-  propose(slot: Slot, ballot: Ballot): void {
-    if (!sameBallot(ballot, this.ballot)) this.slots.clear();
-    this.ballot = ballot;
-    this.slots.set(slot, []);
-  }
-
-  onMessage(from: ReplicaId, message: Message): void {
-    if (message.type === 'accepted' && sameBallot(message.ballot, this.ballot))
-      for (const slot of message.slots) add(this.slots.get(slot), from);
-    if (message.type !== 'promise') return;
-    if (!sameBallot(message.ballot, this.promised)) this.promisers = [];
-    this.promised = message.ballot;
-    add(this.promisers, from);
-  }
-
-  /**
-   * Called when the slot is chosen. Returns the replicas whose votes were counted, or null if this replica did not
-   * propose it.
-   */
-  take(slot: Slot): readonly ReplicaId[] | null {
-    const votes = this.slots.get(slot) ?? null;
-    this.slots.delete(slot);
-    return votes;
-  }
-}
-
-/** A message may be delivered twice. */
-function add(to: ReplicaId[] | undefined, id: ReplicaId): void {
-  if (to !== undefined && !to.includes(id)) to.push(id);
 }

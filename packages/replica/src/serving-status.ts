@@ -1,7 +1,7 @@
 /** Determines which requests this replica can currently serve, and the reason if it cannot. */
 import type { Slot } from '@kvd/paxos';
 import type { ReplicaContext } from './replica-context.js';
-import type { StateKeeper } from './state/state-keeper.js';
+import type { StateKeeper } from './state/state-manager.js';
 
 /** A replica that lags by more slots than this is not keeping up: a leader proposes at most alpha slots ahead. */
 const FAR_BEHIND_SLOTS = 1_024;
@@ -14,10 +14,15 @@ export interface ServingRefusal {
   readonly message: string;
 }
 
+export interface ServingDependencies
+  extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'driver' | 'down'> {
+  readonly keeper: Pick<StateKeeper, 'trouble'>;
+}
+
 export class Serving {
   private wasFarBehind = true;
 
-  constructor(private readonly replica: ReplicaContext & { readonly keeper: StateKeeper }) {}
+  constructor(private readonly deps: ServingDependencies) {}
 
   tick(): void {
     this.wasFarBehind = this.isFarBehind;
@@ -28,7 +33,7 @@ export class Serving {
    * progress.
    */
   get isFarBehind(): boolean {
-    const { node, identity } = this.replica;
+    const { node, identity } = this.deps;
     if (node.leader === identity.replicaId) return false;
     const chosenThrough = node.peerChosenThrough(node.leader);
     if (chosenThrough === 0) return this.wasFarBehind;
@@ -37,12 +42,12 @@ export class Serving {
 
   /** The number of slots by which the state lags behind this one. */
   behind(slot: Slot): number {
-    return Math.max(0, slot - this.replica.ports.state.appliedThrough);
+    return Math.max(0, slot - this.deps.ports.state.appliedThrough);
   }
 
   /** Why the replica serves no requests, or null if it does. */
   get refusal(): ServingRefusal | null {
-    const { trouble } = this.replica.keeper;
+    const { trouble } = this.deps.keeper;
     return trouble === '' ? null : { code: 'KVD_STATE_DIVERGED', message: trouble };
   }
 
@@ -53,10 +58,10 @@ export class Serving {
    * Why it matters: a watch could start below a compaction that was just acknowledged.
    */
   get staleRefusal(): ServingRefusal | null {
-    if (this.replica.options.witness) return unavailable('a witness keeps no state');
+    if (this.deps.options.witness) return unavailable('a witness keeps no state');
     // It may never learn one, for instance if it is a founding member that was removed while offline.
-    if (!this.replica.node.history.founded) return unavailable('this replica knows no cluster yet');
-    const isDown = this.replica.down.has('learner');
+    if (!this.deps.node.history.founded) return unavailable('this replica knows no cluster yet');
+    const isDown = this.deps.down.has('learner');
     return isDown ? unavailable('the learner of this replica is down') : null;
   }
 
@@ -71,7 +76,7 @@ export class Serving {
 
   /** True if this replica's state cannot be read at all, not even by stale reads. */
   private get isUnreadable(): boolean {
-    const { options, keeper, down } = this.replica;
+    const { options, keeper, down } = this.deps;
     return (options.witness ?? false) || keeper.trouble !== '' || down.has('learner');
   }
 
@@ -80,7 +85,7 @@ export class Serving {
    * has no state.
    */
   get isStateBehindLog(): boolean {
-    const { options, ports, driver } = this.replica;
+    const { options, ports, driver } = this.deps;
     return !options.witness && ports.state.appliedThrough < driver.cutThrough;
   }
 }

@@ -6,34 +6,42 @@ import type { PaxosRole } from './api.js';
 import type { ReplicaComponents } from './components.js';
 import type { Loop } from './loop.js';
 
+export interface RoleDependencies
+  extends Pick<
+    ReplicaComponents,
+    'ports' | 'tracer' | 'steps' | 'node' | 'driver' | 'down' | 'keeper' | 'watches'
+  > {
+  readonly loop: Pick<Loop, 'onLogFailure' | 'progress'>;
+}
+
 export class Roles {
   /** The killed roles that are being rebuilt. */
   private readonly restoring = new Set<PaxosRole>();
 
-  constructor(private readonly replica: ReplicaComponents & { readonly loop: Loop }) {}
+  constructor(private readonly deps: RoleDependencies) {}
 
   kill(role: PaxosRole): void {
-    if (this.replica.down.has(role)) return;
-    const { tracer, steps, node, driver, keeper } = this.replica;
+    if (this.deps.down.has(role)) return;
+    const { tracer, steps, node, driver, keeper } = this.deps;
     tracer.event('warn', 'role-killed', { role });
     steps.tell({ type: 'role-killed', role });
-    this.replica.down.add(role);
+    this.deps.down.add(role);
     node.killRole(role);
     driver.dropRole(role);
     if (role === 'learner') keeper.killLearner();
   }
 
   restore(role: PaxosRole): void {
-    if (!this.replica.down.has(role) || this.restoring.has(role)) return;
+    if (!this.deps.down.has(role) || this.restoring.has(role)) return;
     this.restoring.add(role);
-    const { driver, keeper, ports, loop } = this.replica;
+    const { driver, keeper, ports, loop } = this.deps;
     driver.reload((error) => {
       if (error) {
         this.restoring.delete(role);
         loop.onLogFailure(error);
       }
       // Unless recoverLog() has rebuilt the learner in the meantime: its state must not be reopened while in use.
-      else if (role === 'learner' && this.replica.down.has(role))
+      else if (role === 'learner' && this.deps.down.has(role))
         keeper.restoreLearner(
           () => ports.log.recovered,
           () => this.restored(role),
@@ -51,7 +59,7 @@ export class Roles {
    *   omit it. (S1, S3)
    */
   recoverLog(done: (error: Error | null) => void): void {
-    const { driver, keeper, node, tracer } = this.replica;
+    const { driver, keeper, node, tracer } = this.deps;
     driver.reload((error, recovered) => {
       if (error) {
         done(error);
@@ -60,7 +68,7 @@ export class Roles {
       keeper.killLearner();
       const restore = (): void => {
         node.poison();
-        this.replica.down.clear();
+        this.deps.down.clear();
         node.step({ type: 'persisted', marker: recovered.marker });
         for (const role of ['acceptor', 'learner'] as const) node.restoreRole(role, recovered);
         // While the state is distrusted, this replica must not lead.
@@ -73,13 +81,13 @@ export class Roles {
   }
 
   private restored(role: PaxosRole): void {
-    const { keeper, node, ports, tracer, steps, watches } = this.replica;
+    const { keeper, node, ports, tracer, steps, watches } = this.deps;
     this.restoring.delete(role);
-    if (!this.replica.down.delete(role)) return;
+    if (!this.deps.down.delete(role)) return;
     if (role !== 'proposer' || keeper.trust.isTrusted) node.restoreRole(role, ports.log.recovered);
     tracer.event('info', 'role-restored', { role, chosenThrough: node.chosenThrough });
     steps.tell({ type: 'role-restored', role });
     if (role === 'learner') watches.onStateReplaced();
-    this.replica.loop.progress();
+    this.deps.loop.progress();
   }
 }

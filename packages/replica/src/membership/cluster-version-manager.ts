@@ -11,6 +11,17 @@ import {
 import type { Neighbors } from '../peers/neighbors.js';
 import type { FoundingReplica } from '../api.js';
 
+/** Whether the cluster version is high enough for a request. */
+export type VersionCheck =
+  /** The request may proceed: all members support it, or the leader decides. */
+  | { readonly type: 'passed' }
+  /** This replica was just elected, and must first learn what was chosen. The request waits. */
+  | { readonly type: 'undecided' }
+  | { readonly type: 'too-low'; readonly message: string };
+
+const PASSED: VersionCheck = { type: 'passed' };
+const UNDECIDED: VersionCheck = { type: 'undecided' };
+
 export class Levels {
   constructor(
     /** The highest cluster version that this replica supports. */
@@ -53,31 +64,30 @@ export class Levels {
   }
 
   /**
-   * Returns why some member would not support the request. Returns '' if all of them do or the leader must decide, and
-   * null if that is not known yet.
+   * Checks whether all members support the request.
    *
    * Rule: an established leader decides. Any other replica may lack the slots that raised the cluster version, and
    *   rejects only what its leader would not support.
    * Why it matters: a cluster version that is too low for tokens also implies that no request needs one.
    */
-  whyTooNew(request: Request, token: TokenId): string | null {
+  whyTooNew(request: Request, token: TokenId): VersionCheck {
     const needed = levelOfRequest(request);
     const { history, isLeading, isEstablished, leader } = this.node();
     // Below the cluster version that introduces tokens, commands are logged without them.
     const hasToken = request.type === 'mutate' && token !== NO_TOKEN;
     const wanted = hasToken ? Math.max(needed, TOKENS_LEVEL) : needed;
     // The fast path: most requests need no particular cluster version.
-    if (wanted === 0 || !history.founded || wanted <= this.present) return '';
-    if (isLeading && !isEstablished) return null;
-    if (needed <= this.present || (!isLeading && this.isSupportedBy(leader, needed))) return '';
+    if (wanted === 0 || !history.founded || wanted <= this.present) return PASSED;
+    if (isLeading && !isEstablished) return UNDECIDED;
+    if (needed <= this.present || (!isLeading && this.isSupportedBy(leader, needed))) return PASSED;
     const members = history.latest?.configuration.members ?? [];
     const older = members.filter((member) => (this.ofMember(member) ?? 0) < needed);
     const who = older.map(({ replicaId }) => replicaId).join(', ') || 'some until a moment ago';
     const names = older.length === 1 ? `replica ${who} runs` : `replicas ${who} run`;
-    return (
+    const message =
       `this needs level ${needed} of the cluster, which is at ${this.present}: ` +
-      `${names} an older version, or cannot be reached`
-    );
+      `${names} an older version, or cannot be reached`;
+    return { type: 'too-low', message };
   }
 
   /** Does the leader support this cluster version? True while there is no leader, because the request waits for one. */

@@ -1,0 +1,121 @@
+/**
+ * The rate limiter: bounds the load that a token may put on a replica. A token with a rate N may send N requests per
+ * second, and have N requests unanswered. Any other token may have as many unanswered requests as still leave capacity
+ * for tokens that have few.
+ *
+ * Forwarded requests also count at the leader, so its limit applies to everything that only a leader serves.
+ */
+import { hasCapacityFor, NO_TOKEN, type Request, type TokenId } from '@kvd/protocol';
+import type { Rights } from '../ports.js';
+import type { Outstanding } from '../requests/pending-request.js';
+import { operationsOf } from '../requests/client-commands.js';
+import { TokenBucket } from './token-bucket.js';
+
+/** The rate limiter's decision on a request. */
+export type Admission =
+  /** The request is to be counted in `outstanding` until it is answered. */
+  | { readonly type: 'admitted'; readonly outstanding: Outstanding }
+  | { readonly type: 'rejected'; readonly message: string };
+
+const rejected = (message: string): Admission => ({ type: 'rejected', message });
+
+/** The operations that count against a token's byte rate. */
+const STORING: ReadonlySet<string> = new Set(['put', 'add', 'append', 'enqueue']);
+
+/** The token buckets of one token. Also counts its unanswered requests, and adds them to the total. */
+class TokenAllowance implements Outstanding {
+  readonly requests: TokenBucket;
+  readonly bytes = new TokenBucket(0);
+  /** Reused, so that admitting a request allocates nothing. */
+  readonly admitted: Admission = { type: 'admitted', outstanding: this };
+  private unanswered = 0;
+
+  constructor(
+    private readonly total: Outstanding,
+    rate: number,
+  ) {
+    this.requests = new TokenBucket(rate);
+  }
+
+  get count(): number {
+    return this.unanswered;
+  }
+
+  set count(count: number) {
+    this.total.count += count - this.unanswered;
+    this.unanswered = count;
+  }
+
+  /** True if this is indistinguishable from the allowance of a token that has sent nothing. */
+  get isUnused(): boolean {
+    return this.requests.isFull && this.bytes.isFull && this.unanswered === 0;
+  }
+
+  /**
+   * Charges a command against the byte rate. A command that stores nothing is always admitted. So is one that is larger
+   * than the remaining allowance, as long as any is left; the bucket then goes into debt.
+   */
+  admitBytes(command: Uint8Array, rateBytes: number): Admission {
+    const { bytes } = this;
+    if (rateBytes !== bytes.rate) bytes.reset(rateBytes);
+    if (rateBytes === 0 || !operationsOf(command).some(({ type }) => STORING.has(type))) return this.admitted;
+    if (bytes.available <= 0)
+      return rejected(`this token may write ${rateBytes} bytes a second (--rate-bytes)`);
+    bytes.take(command.length);
+    return this.admitted;
+  }
+}
+
+export class RateLimiter {
+  private readonly allowances = new Map<TokenId, TokenAllowance>();
+
+  /** @param total counts the unanswered requests of all tokens */
+  constructor(
+    private readonly total: Outstanding,
+    private readonly rates: () => Pick<Rights, 'rateOf' | 'rateBytesOf'>,
+    private readonly tickMs: number,
+  ) {}
+
+  /** Admits or rejects a request. `max` is the limit for all unanswered requests together. */
+  admit(token: TokenId, request: Request, max: number): Admission {
+    const rate = token === NO_TOKEN ? 0 : this.rates().rateOf(token);
+    const allowance = this.allowanceOf(token, rate);
+    if (!hasCapacityFor(allowance.count, this.total.count, max))
+      return rejected(`${this.total.count} requests wait already; try again`);
+    if (rate > 0 && allowance.count >= rate)
+      return rejected(`this token may have ${rate} requests under way`);
+    const refusal = rate === 0 ? null : this.takeTurn(token);
+    if (refusal !== null) return rejected(refusal);
+    if (token === NO_TOKEN || request.type !== 'mutate') return allowance.admitted;
+    return allowance.admitBytes(request.command, this.rates().rateBytesOf(token));
+  }
+
+  /** Charges one request against the token's rate. Returns why the token must wait, or null if it need not. */
+  takeTurn(token: TokenId): string | null {
+    const rate = token === NO_TOKEN ? 0 : this.rates().rateOf(token);
+    if (rate === 0) return null;
+    const { requests } = this.allowanceOf(token, rate);
+    if (requests.available < 1) return `this token may ask ${rate} times a second`;
+    requests.take(1);
+    return null;
+  }
+
+  private allowanceOf(token: TokenId, rate: number): TokenAllowance {
+    let allowance = this.allowances.get(token);
+    if (allowance === undefined) {
+      allowance = new TokenAllowance(this.total, rate);
+      this.allowances.set(token, allowance);
+    }
+    allowance.requests.rate = rate;
+    return allowance;
+  }
+
+  tick(): void {
+    const seconds = this.tickMs / 1_000;
+    for (const [token, allowance] of this.allowances) {
+      allowance.requests.refill(seconds);
+      allowance.bytes.refill(seconds);
+      if (allowance.isUnused) this.allowances.delete(token);
+    }
+  }
+}

@@ -1,0 +1,67 @@
+/**
+ * Clock skew correction: finds by how much the replicas' clocks must be shifted so that no step precedes its cause. A
+ * clock is shifted only if it must be wrong, and then as little as possible.
+ */
+
+/** When something happened, by the clock of its replica. */
+export interface StepTimestamp {
+  readonly replica: number;
+  readonly atMs: number;
+}
+
+/** Times have three decimal places. */
+const TOLERANCE_MS = 0.0005;
+
+export class ClockShifts {
+  /** The offset added to each replica's clock. It only grows, until a clock is found to have been reset. */
+  #shifts = new Map<number, number>();
+  /** For each pair of replicas, the shortest observed delay from the first to the second, by their clocks. */
+  readonly #shortest = new Map<number, Map<number, number>>();
+
+  of(replica: number): number {
+    return this.#shifts.get(replica) ?? 0;
+  }
+
+  /** Records that the effect came after the cause. */
+  compare(cause: StepTimestamp, effect: StepTimestamp): void {
+    const { replica: from } = cause;
+    const { replica: to } = effect;
+    const ms = effect.atMs - cause.atMs;
+    if (from === to || ms >= (this.#shortest.get(from)?.get(to) ?? Number.POSITIVE_INFINITY)) return;
+    this.#note(from, to, ms);
+    if (this.#move()) return;
+    // No shifts fit all observations, so a clock has been reset in the meantime. Earlier observations are no longer
+    // valid.
+    this.#shortest.clear();
+    this.#shifts = new Map();
+    this.#note(from, to, ms);
+    this.#move();
+  }
+
+  #note(from: number, to: number, ms: number): void {
+    this.#shortest.set(from, (this.#shortest.get(from) ?? new Map<number, number>()).set(to, ms));
+  }
+
+  /**
+   * Shifts clocks forward until no message has a negative delay. Returns false if that does not converge; nothing is
+   * shifted then.
+   */
+  #move(): boolean {
+    const shifts = new Map(this.#shifts);
+    const replicas = new Set([...this.#shortest].flatMap(([from, ways]) => [from, ...ways.keys()]));
+    for (let round = 0; round <= replicas.size; round += 1) {
+      let isDone = true;
+      for (const [from, ways] of this.#shortest)
+        for (const [to, ms] of ways) {
+          const leastMs = (shifts.get(from) ?? 0) - ms;
+          if (leastMs <= (shifts.get(to) ?? 0) + TOLERANCE_MS) continue;
+          shifts.set(to, leastMs);
+          isDone = false;
+        }
+      if (!isDone) continue;
+      this.#shifts = shifts;
+      return true;
+    }
+    return false;
+  }
+}

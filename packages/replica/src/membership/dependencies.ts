@@ -1,0 +1,28 @@
+/** What the membership code uses of the rest of the replica. */
+import type { Slot } from '@kvd/paxos';
+import type { ReplicaContext } from '../replica-context.js';
+import type { ReplicaFailure } from '../api.js';
+import type { Pending } from '../requests/pending-request.js';
+
+export interface MembershipDependencies
+  extends Pick<
+    ReplicaContext,
+    | 'identity'
+    | 'options'
+    | 'ports'
+    | 'tracer'
+    | 'node'
+    | 'driver'
+    | 'neighbours'
+    | 'levels'
+    | 'traffic'
+    | 'slowMs'
+    | 'isDiskFull'
+    | 'ticks'
+  > {
+  /** The slot through which this replica has every chosen value on its disk. */
+  readonly durableThrough: () => Slot;
+  /** Retries a request, here or at the next leader. */
+  readonly retry: (pending: Pending, why: string) => void;
+  readonly onFailure: (failure: ReplicaFailure) => void;
+}

@@ -1,0 +1,71 @@
+/**
+ * Inspects the encoded commands of clients before they are proposed: rejects those that only replicas may send, adds
+ * the client's token (RIGHTS.md, "How a request says who asks"), and lists their operations.
+ */
+import {
+  decodeCommand,
+  encodeCommand,
+  NO_TOKEN,
+  peekCommand,
+  type Request,
+  sentIdOf,
+  splitToken,
+  type TokenId,
+  TOKENS_LEVEL,
+} from '@kvd/protocol';
+
+interface BadRequest {
+  readonly code: 'KVD_BAD_REQUEST';
+  readonly message: string;
+}
+
+const TOKEN_IN_COMMAND: BadRequest = {
+  code: 'KVD_BAD_REQUEST',
+  message: 'a client shows its token when it connects, and not in a command',
+};
+const EXPIRES_LEASES: BadRequest = {
+  code: 'KVD_BAD_REQUEST',
+  message: 'only the leader ends leases that are due',
+};
+
+/**
+ * Rejects a client's command that only replicas may send: one that names a token, or expires leases. Returns null for
+ * any other request.
+ */
+export function refusalOfCommand(request: Request): BadRequest | null {
+  if (request.type !== 'mutate') return null;
+  if (splitToken(request.command).token !== NO_TOKEN) return TOKEN_IN_COMMAND;
+  return expiresLeases(request.command) ? EXPIRES_LEASES : null;
+}
+
+function expiresLeases(command: Uint8Array): boolean {
+  try {
+    return peekCommand(command).type === 'expire-leases';
+  } catch {
+    // The state machine reports what is wrong with the command.
+    return false;
+  }
+}
+
+/**
+ * The command as it is written to the log. Below `TOKENS_LEVEL` authentication cannot be enabled, and the token is
+ * omitted.
+ * @throws KvdError KVD_TOO_LARGE: the command is too large to add the token
+ */
+export function withToken(command: Uint8Array, token: TokenId, level: number): Uint8Array {
+  if (token === NO_TOKEN || level < TOKENS_LEVEL) return command;
+  return encodeCommand({ type: 'asked', token: sentIdOf(token, level), command });
+}
+
+/** The operations in both branches of a transaction, or the command itself if it is not a transaction. */
+export function operationsOf(bytes: Uint8Array): readonly { readonly type: string }[] {
+  try {
+    const decoded = decodeCommand(bytes);
+    const command = decoded.type === 'guarded' ? decoded.command : decoded;
+    if ('command' in command) return operationsOf(command.command);
+    return command.type === 'txn' ? [...command.success, ...command.failure] : [command];
+  } catch {
+    // The state machine reports what is wrong with the command.
+    return [];
+  }
+}

@@ -1,0 +1,32 @@
+/** Finds the changes that watchers missed, once for all that missed the same ones. */
+import type { Revision, RevisionEvents } from '@kvd/protocol';
+import { WatchGroup } from './watcher.js';
+import { type Change, keyOf } from './watch-messages.js';
+import { WatchRanges } from './watch-ranges.js';
+
+const NONE: readonly Change[] = [];
+
+export class MissedChanges {
+  private readonly byGroup = new Map<WatchGroup, Change[]>();
+
+  /** @param revisions all revisions from `from` on */
+  constructor(
+    readonly from: Revision,
+    revisions: readonly RevisionEvents[],
+    ranges: Pick<WatchRanges, 'find'>,
+  ) {
+    for (const { revision, events } of revisions)
+      for (const [index, event] of events.entries())
+        ranges.find(keyOf(event), (group) => this.add(group, { revision, index, event }));
+  }
+
+  of(group: WatchGroup): readonly Change[] {
+    return this.byGroup.get(group) ?? NONE;
+  }
+
+  private add(group: WatchGroup, change: Change): void {
+    const changes = this.byGroup.get(group);
+    if (changes === undefined) this.byGroup.set(group, [change]);
+    else changes.push(change);
+  }
+}

@@ -1,0 +1,80 @@
+/**
+ * Slow-client detection, for clients that read more slowly than their watches produce events. Their watches are stalled
+ * until the client has read, and ended if it does not. The limits are here; WatchHub stalls and ends the watches.
+ */
+import { WatchClient, Watcher } from './watcher.js';
+
+/** A client that has not read for this long is notified that it is behind. */
+const BEHIND_MS = 1_000;
+/** After this time the stalled watches of a client are ended. */
+const TOO_SLOW_MS = 60_000;
+
+export interface SlowClientsHandler {
+  /** The client has read its buffered data, and the watcher may resume. */
+  resume(watcher: Watcher): void;
+  /** Called once per tick while the client has not read. It may end the watcher. */
+  onWait(watcher: Watcher): void;
+  /** Notifies the watcher that it is behind. */
+  onBehind(watcher: Watcher): void;
+  /** All stalled watches of the client are to be ended. */
+  onTooSlow(client: WatchClient, message: string): void;
+}
+
+export class SlowClients {
+  private readonly clients = new Set<WatchClient>();
+  private readonly behindTicks: number;
+  private readonly tooSlowTicks: number;
+
+  constructor(
+    tickMs: number,
+    private readonly handler: SlowClientsHandler,
+  ) {
+    this.behindTicks = Math.ceil(BEHIND_MS / tickMs);
+    this.tooSlowTicks = Math.ceil(TOO_SLOW_MS / tickMs);
+  }
+
+  add(watcher: Watcher): void {
+    watcher.client.stalled.add(watcher);
+    this.clients.add(watcher.client);
+  }
+
+  remove(watcher: Watcher): void {
+    const { client } = watcher;
+    client.stalled.delete(watcher);
+    if (client.stalled.size > 0) return;
+    client.cloggedTicks = 0;
+    this.clients.delete(client);
+  }
+
+  tick(): void {
+    // Iterate over a copy: a watcher that resumes and stalls again is added back at the end of the set.
+    const clients = [...this.clients];
+    for (const client of clients) {
+      if (client.isDrained) this.resumeAll(client);
+      else this.wait(client);
+    }
+  }
+
+  /** Resumes watchers round-robin. Those that could not be resumed stay ahead of those that stall again. */
+  private resumeAll(client: WatchClient): void {
+    client.cloggedTicks = 0;
+    for (const watcher of client.stalled) {
+      if (client.isClogged) return;
+      this.handler.resume(watcher);
+    }
+  }
+
+  private wait(client: WatchClient): void {
+    client.cloggedTicks += 1;
+    if (client.cloggedTicks > this.tooSlowTicks) {
+      const message = `${client.sink.bufferedBytes} bytes were not read for ${TOO_SLOW_MS / 1000} s`;
+      this.handler.onTooSlow(client, message);
+      return;
+    }
+    const isBehind = client.cloggedTicks === this.behindTicks;
+    for (const watcher of client.stalled) {
+      if (isBehind) this.handler.onBehind(watcher);
+      this.handler.onWait(watcher);
+    }
+  }
+}
