@@ -12,7 +12,7 @@ export type StorePart = 'log' | 'state';
  *
  *     log                the database of the log, and its write-ahead log (WAL) file
  *     state, values      the databases of the state (state-store.ts)
- *     acknowledged       the side file (side-file.ts)
+ *     acknowledged       the ack file (ack-file.ts)
  *     identity.json      the replica that the directory belongs to (identity-file.ts)
  *     formatting         exists while the directory is being formatted
  *     state-condemned    why the next startup must drop the state

@@ -3,7 +3,7 @@ import { damaged, type LoadedLog, loadFrom, type OrderedStore, writeAll } from '
 import { formatStateOps, freshState, type LoadedState, loadState } from '@kvd/state';
 import type { DirectoryDisk } from './directory-disk.js';
 import { recordRepair } from './repairs.js';
-import { damageIn, readMarkerFile, opening } from './stores.js';
+import { damageIn, readMarkerFile, opening } from './open-helpers.js';
 
 /** Prefix of the text in `state-condemned` once the state has been dropped: state/ is then incomplete. */
 const DROPPED = 'dropped: ';

@@ -3,7 +3,7 @@
  * rejected, and a used one is verified. A damaged one is quarantined ("set aside"): renamed, but never deleted or
  * repaired. Only a state may be dropped, because its log or another replica can rebuild it.
  *
- * Its files are described at `Part` (directory-disk.ts).
+ * Its files are described at `DataDirectoryPart` (directory-disk.ts).
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
 import { foundingMembers, LEVEL, namesMembers } from '@kvd/protocol';
@@ -35,7 +35,7 @@ import {
   FORMAT_VERSION,
 } from './identity-file.js';
 import { recordRepair, type Repair, repairsIn } from './repairs.js';
-import { damageIn, readMarkerFile, opening, withReserveFallback } from './stores.js';
+import { damageIn, readMarkerFile, opening, withReserveFallback } from './open-helpers.js';
 
 export interface DirectoryRequest {
   readonly replicaId: ReplicaId;

@@ -485,12 +485,12 @@ const LOG_DAMAGES: Record<string, (path: string) => void> = {
   'log/ emptied': (path) => {
     for (const name of readdirSync(join(path, 'log'))) rmSync(join(path, 'log', name));
   },
-  'both sectors of the side file damaged': (path) => {
+  'both sectors of the ack file damaged': (path) => {
     flip(join(path, 'acknowledged'), 7);
     flip(join(path, 'acknowledged'), 512 + 7);
   },
-  'the side file removed': (path) => rmSync(join(path, 'acknowledged')),
-  'the side file ahead of the log': (path) => {
+  'the ack file removed': (path) => rmSync(join(path, 'acknowledged')),
+  'the ack file ahead of the log': (path) => {
     const ahead = join(path, '..', 'ahead');
     cpSync(join(path, 'log'), ahead, { recursive: true });
     rmSync(join(path, 'log'), { recursive: true });

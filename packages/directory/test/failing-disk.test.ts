@@ -96,7 +96,7 @@ test('a missing file is treated as corruption, not as a disk failure', async (t)
   }
 });
 
-test('the log is not quarantined when the side file cannot be opened', async (t) => {
+test('the log is not quarantined when the ack file cannot be opened', async (t) => {
   const path = join(scratch(t), 'data');
   const first = await openDirectory(path, REQUEST);
   await first.close();

@@ -65,11 +65,11 @@ test('an open disk is locked, and a wiped disk opens as new', async (t) => {
   t.not(third.identity.incarnation, second.identity.incarnation);
 });
 
-test('a replica loses its vote if its log or side file is corrupt, but not if its state is lost', async (t) => {
+test('a replica loses its vote if its log or ack file is corrupt, but not if its state is lost', async (t) => {
   const damages: Record<string, (disk: MemoryDisk) => void> = {
     'a sync that lied': (disk) => disk.log?.loseTail(1),
     'a flipped bit': (disk) => disk.log?.corrupt(disk.log.keys()[4] ?? Buffer.of(), 20),
-    'no side file': (disk) => (disk.side = null),
+    'no ack file': (disk) => (disk.side = null),
     'no log': (disk) => disk.stores.delete('log'),
   };
   for (const [name, damage] of Object.entries(damages)) {

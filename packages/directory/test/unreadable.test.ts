@@ -148,7 +148,7 @@ const OF_THE_LOG: Readonly<Record<string, (path: string) => string>> = {
   'a table of log/': inPart('log', /\.ldb$/),
   'the write-ahead file of log/': inPart('log', /\.log$/),
   'the CURRENT of log/': inPart('log', /^CURRENT/),
-  'the side file': (path) => join(path, 'acknowledged'),
+  'the ack file': (path) => join(path, 'acknowledged'),
   'the identity file': (path) => join(path, 'identity.json'),
 };
 

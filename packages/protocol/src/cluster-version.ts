@@ -1,5 +1,5 @@
 /**
- * Cluster versions ("levels" in identifiers). A cluster version defines which commands and configurations a release
+ * Cluster versions (`level` in JSON and on disk). A cluster version defines which commands and configurations a release
  * supports (PROTOCOL, "Levels"). A cluster runs at the highest version that all its members support, which is recorded
  * in the configuration. A command that requires a version enters the log only in a slot whose configuration has that
  * version. By cluster version and release:

@@ -76,7 +76,7 @@ export const ERRORS = {
   KVD_LEASE_EXISTS: meaning(409, 1, 'not-done', false),
   /** The application's apply() rejected the command. */
   KVD_REJECTED: meaning(409, 1, 'not-done', false),
-  /** The last attempt of the job has failed, or it was cancelled. */
+  /** The last attempt of the job has failed, or it was canceled. */
   KVD_JOB_FAILED: meaning(409, 1, 'not-done', false),
 } as const satisfies Record<string, ErrorMeaning>;
 

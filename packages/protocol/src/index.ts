@@ -1,6 +1,6 @@
 /**
  * The wire protocol between clients and replicas: commands, requests, responses, errors and limits, with their binary
- * and JSON encodings. Pure and without dependencies, so that installing a client pulls in no server code.
+ * and JSON encodings. It does no I/O and depends on no other kvd package, so a client pulls in no server code.
  */
 export * from './errors.js';
 export * from './membership/founding.js';
@@ -8,6 +8,7 @@ export * from './journal/journal-gap.js';
 export * from './journal/journals.js';
 export * from './limits.js';
 export type * from './membership/members.js';
+export type * from './membership/identifiers.js';
 export { whyNoReplicaOn } from './platforms.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
 export * from './system-keyspace.js';
@@ -58,6 +59,7 @@ export {
   op,
   type Operations,
   type TxnOperation,
+  txnOperationJson,
   type TxnOperationResult,
 } from './operations/operations.js';
 
@@ -77,7 +79,11 @@ export {
 export * from './auth/job-quota.js';
 export * from './auth/quotas.js';
 export * from './auth/tokens.js';
+export * from './auth/token-records.js';
+export * from './auth/admin-token-recovery.js';
+export * from './auth/auth-report.js';
 export * from './auth/authorize.js';
+export * from './auth/key-ranges.js';
 export * from './capacity-reserve.js';
 
 export * from './requests/frame-codec.js';
@@ -95,7 +101,10 @@ export * from './msgpack/packed.js';
 
 export { commandSummary, requestSummary } from './json/command-json.js';
 export { countedAttempt, dataIn, isIsolated, jobJson } from './json/job-json.js';
+export * from './json/entry-json.js';
 export * from './json/json.js';
+export * from './commands/operation-id.js';
+export * from './json/error-json.js';
 export * from './json/json-object.js';
 export { JsonError, type JsonMember, type JsonNode, JsonReader, parseJson } from './json/json-reader.js';
 export * from './json/json-scan.js';
@@ -108,10 +117,10 @@ export * from './restore/restore.js';
 export * from './text/certificates.js';
 export * from './text/error-text.js';
 export * from './text/option-names.js';
-export { nearest } from './text/nearest.js';
+export { nearest } from './text/did-you-mean.js';
 export * from './text/tls-errors.js';
 export * from './text/wrong-endpoint.js';
-export { reasonOf } from './text/reason-of.js';
+export { reasonOf } from './text/fs-error-reason.js';
 export { parseTime } from './text/time-text.js';
 export * from './text/pasted-text.js';
 export * from './text/plain-text.js';

@@ -1,3 +1,5 @@
+/** Converts a key or a prefix to a range of keys. */
+
 /** Returns the range that contains only this key. The next possible key is this key followed by a zero byte. */
 export function rangeOfKey(key: Uint8Array): { readonly from: Uint8Array; readonly to: Uint8Array } {
   const to = new Uint8Array(key.length + 1);

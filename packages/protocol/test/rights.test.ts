@@ -9,10 +9,12 @@ import { op, type TxnOperation } from '../src/operations/operations.js';
 import { prefixEnd } from '../src/prefix.js';
 import { needsOfRequest, needsOfWatch, type Request } from '../src/requests/requests.js';
 import { needsOfCommand } from '../src/auth/command-permissions.js';
-import { type Principal, principalOf, KeyRanges, type Owners, refusalOf } from '../src/auth/authorize.js';
+import { type Principal, principalOf, type Owners, refusalOf } from '../src/auth/authorize.js';
+import { KeyRanges } from '../src/auth/key-ranges.js';
 import type { RequiredPermission } from '../src/auth/required-permission.js';
 import { encodeCommand } from '../src/commands/command-codec.js';
-import { type Access, type Grant, OWN_TOKEN, tokenIdOf } from '../src/auth/tokens.js';
+import { OWN_TOKEN, tokenIdOf } from '../src/auth/tokens.js';
+import type { Access, Grant } from '../src/auth/token-records.js';
 
 const utf8 = (text: string): Uint8Array => Buffer.from(text);
 const origin = { session: 7, sequence: 1, lowestUnanswered: 1 };

@@ -7,16 +7,9 @@ import { decodeCommand, encodeCommand } from '../src/commands/command-codec.js';
 import { NO_ORIGIN } from '../src/commands/command-fields.js';
 import { KvdError } from '../src/errors.js';
 import { parseTxnJson, readTxnJson } from '../src/json/txn-json.js';
-import {
-  bytesField,
-  entryJson,
-  eventJson,
-  outcomeJson,
-  parseLease,
-  parseOperationId,
-  resultJson,
-  revisionJson,
-} from '../src/json/json.js';
+import { bytesField, entryJson, parseLease } from '../src/json/entry-json.js';
+import { eventJson, outcomeJson, resultJson, revisionJson } from '../src/json/json.js';
+import { parseOperationId } from '../src/commands/operation-id.js';
 import { holds, utf8 } from './frames.js';
 
 const BAD_REQUEST = 'KVD_BAD_REQUEST';

@@ -9,13 +9,12 @@ export {
 export { lockArchive } from './archive/archive-lock.js';
 export {
   type ArchiveReport,
-  bringBack,
   checkArchive,
   maintainArchive,
   readArchive,
   readBase,
-  seedFromRestoredState,
 } from './archive/archive.js';
+export { bringBack, seedFromRestoredState } from './archive/point-in-time.js';
 export {
   type DecodedLogItem,
   encodeLogItem,
@@ -24,11 +23,11 @@ export {
   type LogItem,
 } from './archive/log-format.js';
 export { blocksOf, SegmentBuilder } from './archive/segments.js';
-export type { BaseBackup, RecoveryWindow } from './archive/timeline.js';
+export type { BaseBackup, RecoveryWindow } from './archive/recovery-windows.js';
 export { BackupDecoder, type CheckedBackup } from './backup/backup-decoder.js';
 export { type BackupProgress, checkBackup, entriesOfBackup, restoreBackup } from './backup/backup-source.js';
 export { BackupWriter } from './backup/backup-writer.js';
-export type { DescribedCommand, DescribedValue } from './recover/described.js';
+export type { DescribedCommand, DescribedValue } from './recover/describe-commands.js';
 export type { SlotStatus } from './recover/log-analysis.js';
 export type { PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from './recover/plan.js';
 export { RecoverError, type RecoverErrorKind } from './recover/recover-error.js';
@@ -40,6 +39,6 @@ export {
   type SeededCluster,
   type SeedMember,
   type SeedRequest,
-} from './seed/seed-directories.js';
-export { DEFAULT_REVISION_STEP, SLOT_STEP } from './seed/seed-state.js';
+} from './bootstrap/bootstrap-cluster.js';
+export { DEFAULT_REVISION_STEP, SLOT_STEP } from './bootstrap/convert-snapshot.js';
 export { ArchiveError, BackupError } from '@kvd/storage';

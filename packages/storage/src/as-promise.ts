@@ -1,3 +1,4 @@
+/** Promise wrappers for the callback-style operations of a store, for code that the simulator does not schedule. */
 import type { Done } from '@kvd/replica';
 import type { OrderedStore, StoreOp } from './database/ordered-store.js';
 import { damaged } from './errors.js';

@@ -25,7 +25,15 @@ export {
 } from './bytes/bytes.js';
 export { addSealed, Hash64, mixA, mixB, recordHash, subtractSealed } from './bytes/content-hash.js';
 export { extendedRecord } from './bytes/extended-record.js';
-export { decodeBody, decodeRecord, nameOf, seal, sealedCrc, sealNumbered, unseal } from './bytes/sealed.js';
+export {
+  decodeBody,
+  decodeRecord,
+  nameOf,
+  seal,
+  sealedCrc,
+  sealNumbered,
+  unseal,
+} from './bytes/record-envelope.js';
 export {
   closing,
   eachPair,
@@ -94,7 +102,7 @@ export {
   unsealIdentity,
 } from './log/log-records.js';
 export { type DurableMark, OrderedLogStore } from './log/log-store.js';
-export { DiskSideFile, formatSide, MemorySideFile, type SideFile } from './log/side-file.js';
+export { DiskSideFile, formatSide, MemorySideFile, type SideFile } from './log/ack-file.js';
 export { DiskWalFile, SECTOR_BYTES, type WalFile, writesIn } from './log/wal-file.js';
 export { WRITE_AHEAD_LEVEL, WriteAheadLog } from './log/write-ahead-log.js';
 export { checkReadable, isUnreadable, readFully, readText, withFile, withReadRetries } from './read-retry.js';

@@ -14,30 +14,32 @@ const BYTE = Buffer.alloc(1);
  * @throws StoreError away
  */
 export function probeDisk(directory: string, writes: boolean): void {
-  let failure = '';
+  let result: ProbeResult = { type: 'inconclusive' };
   for (const entry of readdirSync(directory, { recursive: true, withFileTypes: true })) {
     // Closing any descriptor of a LOCK file releases this process's lock on it (POSIX).
     if (!entry.isFile() || entry.name === 'LOCK') continue;
     const path = join(entry.parentPath, entry.name);
-    const problem = problemOf(() => withFile(path, 'r', (file) => readSync(file, BYTE, 0, 1, 0) === 1));
-    if (problem === null) continue;
-    failure = problem;
-    if (problem === '') break;
+    const read = probe(() => withFile(path, 'r', (file) => readSync(file, BYTE, 0, 1, 0) === 1));
+    if (read.type !== 'inconclusive') result = read;
+    if (read.type === 'ok') break;
   }
-  if (failure === '' && writes) failure = problemOf(() => syncFile(join(directory, '.tried'))) ?? '';
-  if (failure !== '') throw new StoreError('away', `the disk answers nothing (${failure})`);
+  if (result.type !== 'failed' && writes) result = probe(() => syncFile(join(directory, '.tried')));
+  if (result.type === 'failed') throw new StoreError('away', `the disk answers nothing (${result.message})`);
 }
 
-/**
- * The disk's error message, or empty on success. Null if the result is inconclusive, as with an empty file or missing
- * permissions.
- */
-function problemOf(task: () => boolean): string | null {
+type ProbeResult =
+  | { readonly type: 'ok' }
+  | { readonly type: 'failed'; readonly message: string }
+  /** As with an empty file, or missing permissions. */
+  | { readonly type: 'inconclusive' };
+
+/** Runs `task`, which returns whether it has accessed the disk. */
+function probe(task: () => boolean): ProbeResult {
   try {
-    return task() ? '' : null;
+    return task() ? { type: 'ok' } : { type: 'inconclusive' };
   } catch (error) {
     const { kind, message } = asStoreError(error);
-    return isUnreadable(error) || kind === 'away' ? message : null;
+    return isUnreadable(error) || kind === 'away' ? { type: 'failed', message } : { type: 'inconclusive' };
   }
 }
 

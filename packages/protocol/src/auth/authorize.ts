@@ -1,6 +1,9 @@
 /**
  * Authorization: the single permission check that decides whether a token may do something. It is pure, because every
  * replica authorizes commands when it applies them, and all must reach the same result.
+ *
+ * A refusal can become the result of a command, which is replicated state. All releases must agree on its message byte
+ * for byte, so the messages in this file must not be reworded.
  */
 import { ETCD_LEVEL, LEVEL } from '../cluster-version.js';
 import type { LeaseId, SessionId } from '../commands/base-types.js';
@@ -8,14 +11,15 @@ import type { ErrorCode } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
 import type { RequiredPermission } from './required-permission.js';
 import { NO_QUOTA, type Quota } from './quotas.js';
+import { ownerOf } from './tokens.js';
 import {
   type Access,
   BACKUP_ROLE,
-  ownerOf,
   type RangeAccess,
   type RangeGrant,
   type TokenRights,
-} from './tokens.js';
+} from './token-records.js';
+import { KeyRanges } from './key-ranges.js';
 
 /** The principal: an authenticated token and its permissions. */
 export interface Principal {
@@ -48,10 +52,13 @@ export interface Refusal {
   readonly message: string;
 }
 
+/** There is no valid token. kvctl recognizes this message, too. */
 const UNAUTHENTICATED: Refusal = {
   code: 'KVD_UNAUTHENTICATED',
   message: 'this cluster asks for a token, and none came that is valid',
 };
+
+const ALL_KEYS = new KeyRanges([rangeOfPrefix(new Uint8Array(0))]);
 
 export function principalOf({
   name,
@@ -178,69 +185,4 @@ function shown(key: Uint8Array): string {
 
 function shownRange(from: Uint8Array, to: Uint8Array): string {
   return to.length === 0 ? `from ${shown(from)} on` : `from ${shown(from)} to ${shown(to)}`;
-}
-
-/**
- * The keys that a token may access. Overlapping and adjacent ranges are merged, so a range of keys is allowed if a
- * single range covers it.
- */
-interface KeyRange {
-  readonly from: Uint8Array;
-  /** Exclusive. Empty: no upper bound. */
-  readonly to: Uint8Array;
-}
-
-export class KeyRanges {
-  /** The ranges, ascending. Between two of them there are keys that belong to neither. */
-  private readonly ranges: readonly KeyRange[];
-
-  constructor(ranges: readonly KeyRange[]) {
-    const sorted = ranges.toSorted((a, b) => Buffer.compare(a.from, b.from));
-    const joined: KeyRange[] = [];
-    for (const range of sorted) {
-      const last = joined.at(-1);
-      if (last === undefined || isBeyond(range.from, last.to)) joined.push(range);
-      else if (endsBefore(last.to, range.to)) joined[joined.length - 1] = { from: last.from, to: range.to };
-    }
-    this.ranges = joined;
-  }
-
-  get isEmpty(): boolean {
-    return this.ranges.length === 0;
-  }
-
-  has(key: Uint8Array): boolean {
-    return this.rangeWith(key) !== undefined;
-  }
-
-  /** The range that contains the key. It is the same object each time. */
-  rangeWith(key: Uint8Array): KeyRange | undefined {
-    return this.ranges.find(({ from, to }) => Buffer.compare(from, key) <= 0 && isBefore(key, to));
-  }
-
-  /** Whether the other range overlaps any of these. */
-  meets(other: KeyRange): boolean {
-    return this.ranges.some(({ from, to }) => isBefore(from, other.to) && isBefore(other.from, to));
-  }
-
-  /** Are all keys k with from <= k < to among these? An empty `to` means no upper bound. */
-  covers(from: Uint8Array, to: Uint8Array): boolean {
-    return this.ranges.some((range) => Buffer.compare(range.from, from) <= 0 && !endsBefore(range.to, to));
-  }
-}
-
-const ALL_KEYS = new KeyRanges([rangeOfPrefix(new Uint8Array(0))]);
-
-function isBefore(key: Uint8Array, end: Uint8Array): boolean {
-  return end.length === 0 || Buffer.compare(key, end) < 0;
-}
-
-/** Is there a key between the exclusive end `to` and `from`? */
-function isBeyond(from: Uint8Array, to: Uint8Array): boolean {
-  return to.length > 0 && Buffer.compare(from, to) > 0;
-}
-
-/** Does a range that ends with `a` end before one that ends with `b`? */
-function endsBefore(a: Uint8Array, b: Uint8Array): boolean {
-  return a.length > 0 && (b.length === 0 || Buffer.compare(a, b) < 0);
 }

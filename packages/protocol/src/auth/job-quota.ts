@@ -5,7 +5,7 @@
  *   from quotas.
  * Why: a job whose completion is rejected would run again forever, and block the jobs behind it.
  * Why the usage stays bounded: a move leaves at most three small keys for an existing job, and adding jobs is not
- * exempt.
+ *   exempt.
  */
 import type { TxnOperation } from '../operations/operations.js';
 import type { JobTransition } from '../queue/queue-changes.js';

@@ -3,7 +3,7 @@ import type { LeaseId, SessionId } from '../commands/base-types.js';
 import { journalPrefix, JOURNALS_PREFIX } from '../journal/journals.js';
 import { prefixEnd } from '../prefix.js';
 import { queuePrefix } from '../queue/queues.js';
-import type { Access } from './tokens.js';
+import type { Access } from './token-records.js';
 
 export type RequiredPermission =
   /** Any token that is valid. */

@@ -3,6 +3,9 @@
  * and to the state machine. This is therefore also an on-disk format, and type numbers never change. An invalid command
  * is rejected with KVD_BAD_REQUEST, or with KVD_TOO_LARGE if a length exceeds its limit. Validation does not depend on
  * any state.
+ *
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
+ * on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { KvdError } from '../errors.js';
 import {
@@ -64,20 +67,19 @@ import {
   TOKENS_LEVEL,
 } from '../cluster-version.js';
 import { quotaUpdate } from '../auth/quotas.js';
+import { NO_TOKEN, type TokenId } from '../auth/tokens.js';
 import {
   checkTokenName,
   limitsUpdate,
   extendedRights,
   type ExtendedRights,
   NO_EXTENDED_RIGHTS,
-  NO_TOKEN,
   password,
   rangeGrant,
   rightsUpdate,
-  type TokenId,
   tokenName,
   tokenRights,
-} from '../auth/tokens.js';
+} from '../auth/token-records.js';
 import { checkTxn, levelOfTxn, txnBytesHint, txnFields } from './txn-codec.js';
 
 /** The size of the headers and numbers of the longest command. */
@@ -371,7 +373,7 @@ interface CommandWithToken {
 }
 
 /**
- * Strips the token from a command that is wrapped in an `query` command, and decodes nothing else. Any other bytes are
+ * Strips the token from a command that is wrapped in an `asked` command, and decodes nothing else. Any other bytes are
  * returned unchanged, without a token.
  */
 export function splitToken(bytes: Uint8Array): CommandWithToken {
@@ -386,7 +388,7 @@ export function splitToken(bytes: Uint8Array): CommandWithToken {
   return { token: NO_TOKEN, command: bytes };
 }
 
-/** Reads what follows the type of an `query` command. */
+/** Reads what follows the type of an `asked` command. */
 export function readCommandWithToken(reader: MsgpackReader): CommandWithToken {
   return { token: token.read(reader), command: readInner(reader, ['asked']) };
 }
@@ -514,7 +516,7 @@ function guardable(): Codec<GuardableCommand> {
   );
 }
 
-/** The command inside an `query` command. It may be as long as any other, apart from the few bytes of the wrapper. */
+/** The command inside an `asked` command. It may be as long as any other, apart from the few bytes of the wrapper. */
 function wrapped(): Codec<Uint8Array> {
   return { ...inner('asked'), write: (out, bytes) => out.bin(bytes) };
 }

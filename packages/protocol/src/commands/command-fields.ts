@@ -1,6 +1,9 @@
 /**
  * Fields shared by several commands, and their validation, which is the same for encoding and decoding. Errors are
  * KVD_BAD_REQUEST, or KVD_TOO_LARGE if a length exceeds its limit.
+ *
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
+ * on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import type { Origin } from './base-types.js';
 import { KvdError } from '../errors.js';

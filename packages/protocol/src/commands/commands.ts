@@ -1,19 +1,19 @@
 /**
  * The types of state machine commands and their results. A client encodes a command once, and those bytes go to the
- * log, to the other replicas and to the state machine. command-codec.ts defines the encoding, and packages/store
+ * log, to the other replicas and to the state machine. command-codec.ts defines the encoding, and packages/state
  * implements the commands.
  */
 import type { ErrorCode } from '../errors.js';
 import type { TxnOperation, TxnOperationResult } from '../operations/operations.js';
 import type { QuotaUpdate } from '../auth/quotas.js';
+import type { TokenId } from '../auth/tokens.js';
 import type {
   ExtendedRights,
   Password,
   RangeGrant,
   RightsUpdate,
-  TokenId,
   TokenRights,
-} from '../auth/tokens.js';
+} from '../auth/token-records.js';
 import type { GUARDABLE_TYPES } from './command-fields.js';
 import type { LeaseId, Origin, Revision, SessionId } from './base-types.js';
 

@@ -1,6 +1,9 @@
 /**
  * The key layout of journals. Entry 7 of the journal `orders` is the value of the key
  * `kvd/journal/orders/0000000000000007`, so key order is entry order.
+ *
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
+ * on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { JOBS_LEVEL } from '../cluster-version.js';
 import { KvdError } from '../errors.js';

@@ -4,7 +4,8 @@ import { decodeCommand } from '../commands/command-codec.js';
 import type { Command, TxnCommand } from '../commands/commands.js';
 import { needsOfOperation } from '../operations/operations.js';
 import type { Request } from '../requests/requests.js';
-import { type JsonFields, operationId } from './json.js';
+import type { JsonFields } from './entry-json.js';
+import { operationId } from '../commands/operation-id.js';
 
 /** Longer keys are truncated, because a batch may have thousands of commands. */
 const KEY_BYTES_SHOWN = 256;

@@ -106,8 +106,7 @@ export class JsonObject {
    * @param known The names of all valid fields, for the message
    */
   end(known: string): void {
-    for (const name of this.left) {
-      refuseAt(this.at(name.slice(0, 64)), `is unknown here; known: ${known}`);
-    }
+    const [unknown] = this.left;
+    if (unknown !== undefined) refuseAt(this.at(unknown.slice(0, 64)), `is unknown here; known: ${known}`);
   }
 }

@@ -9,10 +9,7 @@ import { txnOperationJson } from '../operations/operations.js';
 import type { JournalEntry, Lease } from '../requests/responses.js';
 import type { KvEvent, RevisionEvents, RevisionNote } from '../requests/history.js';
 import { bytesField, entryJson, type JsonFields } from './entry-json.js';
-import { ERROR_CODES, type ErrorCode } from '../errors.js';
-
-export * from './entry-json.js';
-export { txnOperationJson };
+import { operationId } from '../commands/operation-id.js';
 
 /** The latest time that a Date can hold. */
 const DATE_MS_MAX = 8.64e15;
@@ -54,20 +51,6 @@ export function noteJson(note: RevisionNote): JsonFields {
   };
 }
 
-/** The id of an operation, for `kvctl outcome` and KvdClient.outcome(). */
-export function operationId(session: number, sequence: number): string {
-  return `${session}.${sequence}`;
-}
-
-/** The session and sequence in an operation's id. Null when the text is not one. */
-export function parseOperationId(
-  text: string,
-): { readonly session: number; readonly sequence: number } | null {
-  const [, session = 0, sequence = 0] = /^([1-9]\d{0,15})\.([1-9]\d{0,15})$/.exec(text) ?? [];
-  const id = { session: Number(session), sequence: Number(sequence) };
-  return id.session > 0 && Number.isSafeInteger(id.session) && Number.isSafeInteger(id.sequence) ? id : null;
-}
-
 /** `withKeys`: with the lease's keys. */
 export function leaseJson({ lease, ttlMs, remainingMs, keys }: Lease, withKeys: boolean): JsonFields {
   const named = withKeys ? { keys: keys.map((key) => bytesField('key', key)) } : {};
@@ -103,18 +86,4 @@ export function outcomeJson(outcome: OperationOutcome): JsonFields {
   const { result } = outcome;
   if (result.type !== 'error') return { status: 'applied', result: resultJson(result) };
   return { status: 'applied', error: { code: result.code, message: result.message } };
-}
-
-/** An error as kvd encodes it over HTTP: {"code": "KVD_…", "message": "…"}. */
-export interface ErrorJson {
-  readonly code: ErrorCode;
-  readonly message: string;
-}
-
-/** Parses a kvd error from JSON. Returns null for anything else. */
-export function readErrorJson(json: unknown): ErrorJson | null {
-  if (typeof json !== 'object' || json === null) return null;
-  const { code, message } = json as Readonly<Record<string, unknown>>;
-  const known = ERROR_CODES.find((each) => each === code);
-  return known === undefined ? null : { code: known, message: String(message) };
 }

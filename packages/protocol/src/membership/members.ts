@@ -3,21 +3,7 @@
  * the steps to reach it, so it can be retried after any failure. members-json.ts defines the encoding on the wire and
  * over HTTP.
  */
-
-// Identifiers that clients see. The core has types of the same shape in packages/paxos/src/types.ts, because
-// it must not depend on this package, nor this package on the core.
-
-/** A replica's number in its cluster, from 1 to REPLICA_ID_MAX. */
-export type ReplicaId = number & { readonly _flavour?: 'ReplicaId' };
-
-/** A position in the log, from 1 on. */
-export type Slot = number & { readonly _flavour?: 'Slot' };
-
-/** 32 lower-case hex digits that identify a data directory. */
-export type Incarnation = string & { readonly _flavour?: 'Incarnation' };
-
-/** 32 lower-case hex digits that identify a cluster. */
-export type ClusterId = string & { readonly _flavour?: 'ClusterId' };
+import type { ReplicaId, Slot, Incarnation } from './identifiers.js';
 
 /** A voter votes and may lead. A witness votes and never leads. A learner does neither. */
 type MemberRole = 'voter' | 'learner' | 'witness';
@@ -65,10 +51,9 @@ export interface Tolerance {
   readonly crashes: number;
   /** How many disks may be lost at once without losing acknowledged writes. */
   readonly lostDisks: number;
-  /**
-   * How many more voting members may fail, given those that can vote now. Negative: there is no quorum.
-   */
+  /** How many voting members can vote now. */
   readonly reachable: number;
+  /** How many more voting members may fail, given those that can vote now. Negative: there is no quorum. */
   readonly crashesNow: number;
 }
 

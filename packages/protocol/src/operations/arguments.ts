@@ -27,14 +27,38 @@ export interface KeyRange {
 }
 
 /** Options that do not restrict what a call does, so that calls can share them. */
-const SHARED =
-  'timeoutMs signal principal reason consistency inParts onPart keysOnly previous buffer progress';
+const SHARED_OPTIONS: ReadonlySet<string> = new Set([
+  'timeoutMs',
+  'signal',
+  'principal',
+  'reason',
+  'consistency',
+  'inParts',
+  'onPart',
+  'keysOnly',
+  'previous',
+  'buffer',
+  'progress',
+]);
 /** Conditions and bounds. A call that does not honor one rejects it. */
-const BINDING =
-  'ifUnchanged ifUnchangedSince ifAbsent ifRevision lease keepLease revision fromRevision at dryRun key prefix from to limit reverse';
-const IS_BINDING: ReadonlyMap<string, boolean> = new Map(
-  [SHARED, BINDING].flatMap((names) => names.split(' ').map((name) => [name, names === BINDING] as const)),
-);
+const RESTRICTING_OPTIONS: ReadonlySet<string> = new Set([
+  'ifUnchanged',
+  'ifUnchangedSince',
+  'ifAbsent',
+  'ifRevision',
+  'lease',
+  'keepLease',
+  'revision',
+  'fromRevision',
+  'at',
+  'dryRun',
+  'key',
+  'prefix',
+  'from',
+  'to',
+  'limit',
+  'reverse',
+]);
 
 /** What checkOptions throws. */
 export class BadOption extends KvdError {}
@@ -52,9 +76,10 @@ export function checkOptions(options: unknown, supported: readonly string[] = []
   // Array.map() passes a number in this position.
   if (typeof options !== 'object' || Array.isArray(options)) return;
   for (const name in options) {
-    const isBinding = IS_BINDING.get(name);
-    if (isBinding === undefined) throw new BadOption('KVD_BAD_REQUEST', `there is no option '${name}'`);
-    if (!isBinding || supported.includes(name)) continue;
+    if (SHARED_OPTIONS.has(name)) continue;
+    if (!RESTRICTING_OPTIONS.has(name))
+      throw new BadOption('KVD_BAD_REQUEST', `there is no option '${name}'`);
+    if (supported.includes(name)) continue;
     const value = (options as Record<string, unknown>)[name];
     if ((value !== undefined && value !== false) || name === 'ifUnchanged')
       throw new BadOption('KVD_BAD_REQUEST', `this call cannot keep '${name}', so nothing was done`);

@@ -1,4 +1,4 @@
-/** Deletes all keys of a range. */
+/** The delete-range operation: deletes all keys of a range. */
 import { type Bytes, type RangeOptions, toBytes, toDeleteRange, toRange } from './arguments.js';
 import { sized } from '../commands/command-fields.js';
 import { readPrefix, readRange } from '../json/txn-fields.js';

@@ -1,4 +1,4 @@
-/** Deletes a key. */
+/** The delete operation: deletes a key. */
 import { type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec } from '../commands/command-fields.js';
 import { readKey } from '../json/txn-fields.js';

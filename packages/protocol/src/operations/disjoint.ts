@@ -1,4 +1,9 @@
-/** Rejects transaction branches that write a key twice, because a revision has only one version of each key. */
+/**
+ * Rejects transaction branches that write a key twice, because a revision has only one version of each key.
+ *
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
+ * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ */
 import { KvdError } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
 import type { RequiredPermission } from '../auth/required-permission.js';

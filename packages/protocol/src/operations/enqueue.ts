@@ -1,4 +1,9 @@
-/** The enqueue operation: adds a job to a queue. */
+/**
+ * The enqueue operation: adds a job to a queue.
+ *
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
+ * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ */
 import { checkText, sized } from '../commands/command-fields.js';
 import { JOBS_LEVEL, JOURNALS_LEVEL } from '../cluster-version.js';
 import { KvdError } from '../errors.js';

@@ -1,4 +1,4 @@
-/** Reads a key. */
+/** The get operation: reads a key within a transaction. */
 import { type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec } from '../commands/command-fields.js';
 import type { Entry } from '../commands/base-types.js';

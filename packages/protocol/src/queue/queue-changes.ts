@@ -21,9 +21,9 @@ export interface JobTransition extends MoveJobOptions {
 /** The order in which jobs of all states are listed. */
 export const LISTED_STATES: readonly JobState[] = ['running', 'waiting', 'delayed', 'failed', 'done'];
 
-/** The prefix of the reason that is recorded in the history when a job is cancelled. */
+/** The prefix of the reason that is recorded in the history when a job is canceled. Clients match it. */
 export const CANCELLED = 'the job was cancelled';
-/** The error of a job whose last attempt was never ended by its worker. */
+/** The error of a job whose last attempt was never ended by its worker. It is stored with the job. */
 export const LAST_WORKER_GONE =
   'the worker of the last attempt is gone: it crashed, was cut off from the cluster, or was blocked for longer than its ttlMs';
 
@@ -47,11 +47,12 @@ export function afterFailure(
   };
 }
 
-/** The reason to record for a cancelled job. Clients waiting for its result read it from the history. */
+/** The reason to record for a canceled job. Clients waiting for its result read it from the history. */
 export function whyCancelled(reason = ''): string {
   return reason === '' ? CANCELLED : `${CANCELLED}: ${reason}`;
 }
 
+/** The segment of a key after the queue's prefix. These names are stored; JOBS.md, "Keys", explains each. */
 type Kind =
   | 'job'
   | 'ready'
@@ -155,8 +156,9 @@ export class QueueKeys {
     nowMs: number,
   ): TxnParts {
     const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs, ...others } = options;
-    for (const name of Object.keys(others))
-      throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${name}'`);
+    const [unknown] = Object.keys(others);
+    if (unknown !== undefined)
+      throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${unknown}'`);
     // Rejects data and options that would not be valid for a job.
     for (const each of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: each });
     const terms = { attempts, backoffMs, priority, attemptTimeoutMs, keepMs: keepMs || undefined };

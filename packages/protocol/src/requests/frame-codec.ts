@@ -41,7 +41,7 @@ import {
 } from './history.js';
 import { type Response, responseBytesHint, responseCodec } from './responses.js';
 import { type Request, requestBytesHint, requestCodec } from './requests.js';
-import type { ClusterId, ReplicaId } from '../membership/members.js';
+import type { ClusterId, ReplicaId } from '../membership/identifiers.js';
 
 /**
  * Numbers of items. They pair up: a hello is answered by a welcome, a request by a response, a watch by

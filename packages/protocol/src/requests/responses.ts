@@ -44,14 +44,13 @@ import {
 } from '../msgpack/codec.js';
 import { quotaCodec, usedCodec } from '../auth/quotas.js';
 import {
-  type AuthReport,
   type HeldResourceCounts,
   heldCodec,
   extendedRights,
-  type ReportedToken,
   roleCodec,
   tokenFields,
-} from '../auth/tokens.js';
+} from '../auth/token-records.js';
+import type { AuthReport, ReportedToken } from '../auth/auth-report.js';
 import { historyBytesHint, positionCodec, revision, revisionCodec } from './history.js';
 import { JOB_STATES, type JobState } from '../operations/move-job.js';
 import type { CommandResult, Entry, Revision } from '../commands/commands.js';

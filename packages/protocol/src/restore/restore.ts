@@ -9,7 +9,7 @@
 import type { Compare, Entry, LeaseId, Revision } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { KvdError } from '../errors.js';
-import { bytesField, entryJson, type JsonFields } from '../json/json.js';
+import { bytesField, entryJson, type JsonFields } from '../json/entry-json.js';
 import { REQUEST_BYTES_MAX, TXN_OPERATIONS_MAX } from '../limits.js';
 import type { TxnOperation } from '../operations/operations.js';
 

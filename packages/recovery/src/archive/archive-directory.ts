@@ -12,6 +12,7 @@ import { randomBytes } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import {
   type FileHandle,
+  lstat,
   mkdir,
   open,
   readdir,
@@ -115,17 +116,21 @@ export class ArchiveDirectory {
   }
 
   async size(name: string): Promise<number> {
-    return (await stat(join(this.path, name))).size;
+    return (await stat(join(this.path, name)).catch((error) => this.#rethrow(name, error))).size;
   }
 
   /** Reads a file in chunks. */
   async *read(name: string): AsyncGenerator<Buffer> {
-    yield* createReadStream(join(this.path, name), { highWaterMark: 1024 * 1024 });
+    try {
+      yield* createReadStream(join(this.path, name), { highWaterMark: 1024 * 1024 });
+    } catch (error) {
+      await this.#rethrow(name, error);
+    }
   }
 
   /** The last bytes of a file. */
   async tail(name: string, length: number): Promise<Buffer> {
-    const file = await open(join(this.path, name), 'r');
+    const file = await open(join(this.path, name), 'r').catch((error) => this.#rethrow(name, error));
     try {
       const { size } = await file.stat();
       const bytes = Buffer.alloc(Math.min(length, size));
@@ -134,6 +139,16 @@ export class ArchiveDirectory {
     } finally {
       await file.close();
     }
+  }
+
+  /**
+   * Rethrows the error of reading a file, but reports a dangling symbolic link as damage. Readers take ENOENT to mean
+   * that the file was merged or deleted, and list the directory again. They would find such a link there forever.
+   */
+  async #rethrow(name: string, error: unknown): Promise<never> {
+    const entry = isMissing(error) ? await lstat(join(this.path, name)).catch(ifMissing(null)) : null;
+    if (entry?.isSymbolicLink()) throw new ArchiveError('damaged', 'it is a symbolic link to a missing file');
+    throw error;
   }
 
   async write(name: string, pieces: readonly Uint8Array[]): Promise<void> {

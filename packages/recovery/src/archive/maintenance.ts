@@ -6,7 +6,7 @@ import { createHash, type Hash } from 'node:crypto';
 import { type ArchiveDirectory, segmentName } from './archive-directory.js';
 import { encodeLogItem, LOG_MAGIC, type LogEnd } from './log-format.js';
 import { blocksOf } from './segments.js';
-import { type BaseBackup, highest, type ArchiveSegment, type RecoveryWindow } from './timeline.js';
+import { type BaseBackup, highest, type ArchiveSegment, type RecoveryWindow } from './recovery-windows.js';
 
 /** Minimum number of consecutive segments that are merged into one. */
 const MERGED_SEGMENTS_MIN = 64;
@@ -58,8 +58,10 @@ export function segmentsToMerge({ parts, bases }: RecoveryWindow): readonly Arch
         row = [];
         bytes = 0;
       }
-      if (isSmall) row.push(part);
-      if (isSmall) bytes += part.bytes;
+      if (isSmall) {
+        row.push(part);
+        bytes += part.bytes;
+      }
       if (row.length >= 2 * MERGED_SEGMENTS_MIN) return row;
     }
     if (row.length >= MERGED_SEGMENTS_MIN) return row;

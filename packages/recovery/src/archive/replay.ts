@@ -19,11 +19,11 @@ import {
 import { BackupDecoder } from '../backup/backup-decoder.js';
 import type { BackupHeader } from '../backup/backup-format.js';
 import { type BackupBytes, type BackupProgress, snapshotIn } from '../backup/backup-source.js';
-import { createState } from '../recover/copies.js';
+import { createState } from '../recover/open-copy.js';
 import { type ArchiveDirectory, isMissing, type SegmentName } from './archive-directory.js';
 import { type LogItem, stampOf, type StateCheckpoint } from './log-format.js';
 import { readSegment } from './segments.js';
-import type { RecoveryTarget, RestorePlan } from './timeline.js';
+import type { RecoveryTarget, RestorePlan } from './recovery-windows.js';
 
 const FLUSH_KEYS = 20_000;
 const FLUSH_BYTES = 32 * 1024 * 1024;

@@ -11,8 +11,8 @@ import {
   type SeededCluster,
   type SeedMember,
   type SeedRequest,
-} from '../seed/seed-directories.js';
-import { SLOT_STEP } from '../seed/seed-state.js';
+} from '../bootstrap/bootstrap-cluster.js';
+import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
 import { BackupDecoder, type CheckedBackup } from './backup-decoder.js';
 import type { BackupHeader } from './backup-format.js';
 

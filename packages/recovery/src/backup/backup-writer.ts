@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto';
 import type { Done } from '@kvd/replica';
 import { endBodyOf, run, type Steps, wait } from '@kvd/storage';
 import { decodeChunk, encodeItem, type StateSnapshot } from '@kvd/state';
-import { withoutHistory } from '../seed/seed-state.js';
+import { withoutHistory } from '../bootstrap/convert-snapshot.js';
 import { BACKUP_MAGIC, type BackupHeader, encodeBackupHeader, encodeBlock } from './backup-format.js';
 
 type BackupOrigin = Pick<BackupHeader, 'version' | 'clusterId' | 'replicaId' | 'wallMs'>;

@@ -7,7 +7,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { type DiskWaitOptions, levelOptions } from '@kvd/directory';
 import { closed, LevelStore } from '@kvd/storage';
-import { openState } from './copies.js';
+import { openState } from './open-copy.js';
 import { extractFromCopy } from './inspect-child.js';
 import type { Survivor } from './inspect.js';
 import type { RecoveryReplayResult } from './replay.js';

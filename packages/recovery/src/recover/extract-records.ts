@@ -115,7 +115,9 @@ async function* pairsOf(store: OrderedStore, backwards: boolean): AsyncGenerator
         yield pair;
       }
       return;
-    } catch {}
+    } catch {
+      // Continue after the last pair that was read.
+    }
   }
 }
 

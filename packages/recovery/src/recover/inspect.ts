@@ -23,7 +23,7 @@ import {
 } from '@kvd/directory';
 import { loadState, type StateHead } from '@kvd/state';
 import { closed, DirectoryError, loadFrom, StoreError } from '@kvd/storage';
-import { openLog } from './copies.js';
+import { openLog } from './open-copy.js';
 import { salvageCopy } from './inspect-child.js';
 import type { SurvivorLog } from './log-analysis.js';
 import { RecoverError } from './recover-error.js';

@@ -12,7 +12,7 @@ import {
   type Slot,
   votersOf,
 } from '@kvd/paxos';
-import { type DescribedValue, describeValue } from './described.js';
+import { type DescribedValue, describeValue } from './describe-commands.js';
 import type { Survivor } from './inspect.js';
 import type { LogAnalysis, SlotVerdict, SlotStatus } from './log-analysis.js';
 import type { RecoveryReplayResult } from './replay.js';

@@ -7,7 +7,7 @@ import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { decodeBatch } from '@kvd/replica';
 import { DEFAULT_STATE_OPTIONS, flushOffline, type KvState } from '@kvd/state';
 import { asPromise, closed, damaged, type OrderedLogStore } from '@kvd/storage';
-import { createState, openLog, openState } from './copies.js';
+import { createState, openLog, openState } from './open-copy.js';
 import type { Survivor } from './inspect.js';
 import type { LogAnalysis } from './log-analysis.js';
 import { RecoverError } from './recover-error.js';

@@ -50,7 +50,7 @@ import {
   userKey,
 } from '@kvd/state';
 import { keyBytes, keyText, type OrderedStore, type Pair, StoreError, unseal } from '@kvd/storage';
-import { withoutHistory } from '../seed/seed-state.js';
+import { withoutHistory } from '../bootstrap/convert-snapshot.js';
 import { type StateBuilder, writeState } from './state-builder.js';
 import { pairsIn, unreadableKey, unreadableRange } from './extract-records.js';
 

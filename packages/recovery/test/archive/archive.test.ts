@@ -5,17 +5,18 @@
 import type { Value } from '@kvd/paxos';
 import { type Command, encodeCommand } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import { ArchiveDirectory, baseName } from '../../src/archive/archive-directory.js';
+import { ArchiveDirectory, baseName, segmentName } from '../../src/archive/archive-directory.js';
 import { BackupWriter } from '../../src/backup/backup-writer.js';
-import { bringBack, checkArchive, maintainArchive } from '../../src/archive/archive.js';
+import { checkArchive, maintainArchive, readArchive } from '../../src/archive/archive.js';
+import { bringBack } from '../../src/archive/point-in-time.js';
 import { createMemoryState, type KvState, KvCommands, type StateSnapshot } from '@kvd/state';
 import { encodeLogItem, type LogItem } from '../../src/archive/log-format.js';
 import { lockArchive } from '../../src/archive/archive-lock.js';
 import { SegmentBuilder } from '../../src/archive/segments.js';
-import { recoveryWindowsOf, planRestore } from '../../src/archive/timeline.js';
+import { recoveryWindowsOf, planRestore } from '../../src/archive/recovery-windows.js';
 import { expiredFilesOf } from '../../src/archive/maintenance.js';
 import { apply, call, del, flush, put, scanAll, scratch, text } from '../../../state/test/helpers.js';
 
@@ -308,6 +309,25 @@ test('if a base backup is damaged, recovery uses the previous one and the log', 
   const back = await bringBack(followed.folder.path, { revision: 3 });
   t.same(await contentOf(back.state), ['a=3']);
   await back.close();
+});
+
+test('a dangling symbolic link is reported as a damaged file, and the rest of the archive is usable', async (t) => {
+  const followed = await follow(t);
+  await followed.base(HOUR);
+  await followed.do(5, HOUR + 1, [put('a', '1')]);
+  await followed.save(HOUR + 2);
+  const { folder } = followed;
+  const links = [baseName(100), segmentName(101, 102)];
+  for (const name of links) symlinkSync(join(folder.path, 'missing'), join(folder.path, name));
+
+  for (const { damages } of [await readArchive(folder), await checkArchive(folder, () => {})])
+    t.matchOnly(
+      damages,
+      links.map((name) => ({ name, reason: /symbolic link to a missing file/ })),
+    );
+  const restored = await bringBack(folder.path, {});
+  t.same(await contentOf(restored.state), ['a=1']);
+  await restored.close();
 });
 
 test('consecutive small segments are merged, and data past its retention is deleted', async (t) => {

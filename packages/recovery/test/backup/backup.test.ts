@@ -11,7 +11,7 @@ import { BackupWriter } from '../../src/backup/backup-writer.js';
 import { checkBackup, restoreBackup } from '../../src/backup/backup-source.js';
 import { openDirectory } from '@kvd/directory';
 import { createMemoryState, type KvState, type StateSnapshot } from '@kvd/state';
-import { SLOT_STEP } from '../../src/seed/seed-state.js';
+import { SLOT_STEP } from '../../src/bootstrap/convert-snapshot.js';
 import { BACKUP_MAGIC, encodeBlock } from '../../src/backup/backup-format.js';
 import {
   apply,

@@ -307,7 +307,7 @@ t.test('a state marked as corrupt is not treated as intact, even if its records 
 });
 
 const DAMAGES: readonly { readonly name: string; readonly inflict: (directory: string) => void }[] = [
-  { name: 'its side file says that more was written', inflict: (directory) => truncateTail(directory) },
+  { name: 'its ack file says that more was written', inflict: (directory) => truncateTail(directory) },
   {
     name: 'the CURRENT of its log is gone',
     inflict: (directory) => rmSync(join(directory, 'log', 'CURRENT')),
@@ -337,7 +337,7 @@ for (const { name, inflict } of DAMAGES) {
         knownThrough: 20,
         unseen: { first: 21, last: null },
       });
-      const isReadable = name !== 'log/ is missing' && !name.startsWith('its side file');
+      const isReadable = name !== 'log/ is missing' && !name.startsWith('its ack file');
       t.equal(plan.slots.length, isReadable ? 1 : 0);
       t.equal(plan.recovered?.slot, isReadable ? 21 : 20);
     },

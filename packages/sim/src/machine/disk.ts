@@ -8,11 +8,11 @@ import type { VirtualClock } from '../run/clock.js';
 import type { DamagedPart, WritesAtCrash } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 
-/** The number of earlier versions of the side file to keep. A power failure can revert the file to one of them. */
+/** The number of earlier versions of the ack file to keep. A power failure can revert the file to one of them. */
 const SIDE_HISTORY = 8;
 const SIDE_EVERY = 3;
 const SYNCED_AT_FORMAT = 1;
-/** Layout of the side file (side-file.ts): two sectors, each with a CRC after its content. */
+/** Layout of the ack file (ack-file.ts): two sectors, each with a CRC after its content. */
 const SIDE_SECTOR_BYTES = 512;
 const SIDE_CRC_AT = 13;
 
@@ -47,9 +47,9 @@ export class VirtualDisk {
   /** Number of the current process. Completions for earlier processes are ignored. */
   private life = 0;
   private sides: Buffer[] = [];
-  /** The older version of the side file that a power failure reverted to. */
+  /** The older version of the ack file that a power failure reverted to. */
   private laggingSide: Buffer | null = null;
-  /** True if the log lost its last writes and no start has detected that yet. The side file reveals the loss. */
+  /** True if the log lost its last writes and no start has detected that yet. The ack file reveals the loss. */
   private hasLostTail = false;
 
   constructor(
@@ -212,7 +212,7 @@ export class VirtualDisk {
     const records = this.contents(part).flatMap((content) => content.keys().map((key) => ({ content, key })));
     const record = records[Math.floor(where * records.length)];
     if (record !== undefined && record.content === memory.ahead) {
-      // Only the side file distinguishes a flipped bit in the last write from a torn write.
+      // Only the ack file distinguishes a flipped bit in the last write from a torn write.
       if (!this.isSideCurrent) return false;
       this.hasLostTail = true;
     }
@@ -228,14 +228,14 @@ export class VirtualDisk {
     return copy;
   }
 
-  /** Called when the directory is reformatted. The old directory's side files can no longer reappear. */
+  /** Called when the directory is reformatted. The old directory's ack files can no longer reappear. */
   formatted(): void {
     this.sides = [];
     this.hasLostTail = false;
     this.rememberSide();
   }
 
-  /** True if the side file reflects the last write. Otherwise no start can detect that the log lost its tail. */
+  /** True if the ack file reflects the last write. Otherwise no start can detect that the log lost its tail. */
   get isSideCurrent(): boolean {
     return this.laggingSide === null || this.memory.side?.equals(this.laggingSide) === false;
   }

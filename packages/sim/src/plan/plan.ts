@@ -27,7 +27,7 @@ export type FaultAction =
       readonly replica: Target;
       readonly downMs: number;
       readonly writes: WritesAtCrash;
-      /** The side file reverts to an older version, as in a power failure. */
+      /** The ack file reverts to an older version, as in a power failure. */
       readonly sideLags: boolean;
       readonly fuse: CrashTrigger | null;
     }

@@ -1,6 +1,6 @@
 /**
  * The on-disk format of the history: earlier versions of keys, and the events of each revision. The records are sealed
- * (sealed.ts). Nothing here does I/O.
+ * (record-envelope.ts). Nothing here does I/O.
  *
  *     g + span (5) + key' + revision (8)
  *                                  body: revision that superseded it (8) | the record as it was (kv-record.ts)

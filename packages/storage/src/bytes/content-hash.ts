@@ -6,7 +6,7 @@
  * when one record changes. The running hash is a hash chain over the slots. Both consist of two 32-bit halves.
  */
 import { crc32 } from 'node:zlib';
-import { sealedCrc } from './sealed.js';
+import { sealedCrc } from './record-envelope.js';
 
 const TWO_TO_32 = 2 ** 32;
 

@@ -1,3 +1,4 @@
+/** Schema evolution for stored records: a codec that reads a record with or without the fields that were added later. */
 import { type Codec, codec, type Fields, fields } from '@kvd/protocol';
 
 /** A second set of fields that was appended to a record's schema. */

@@ -7,7 +7,7 @@ import { copyFile, link, mkdir, readFile, rm, writeFile } from 'node:fs/promises
 import { basename, join } from 'node:path';
 import type { Database } from './level-database.js';
 import { liveTables, manifestOf } from './level-manifest.js';
-import { batchFromEnd, writeAheadFiles } from './write-ahead-file.js';
+import { batchFromEnd, writeAheadFiles } from './level-log-file.js';
 
 /** LevelDB ignores directories with such names. */
 const COPY_DIRECTORY = /^copy-\d+$/;

@@ -10,7 +10,7 @@ import { basename, join } from 'node:path';
 import { damaged } from '../errors.js';
 import { readFully, readText, withReadRetries } from '../read-retry.js';
 import { hasChecksum, LevelReader } from './level-format.js';
-import { writeAheadFiles } from './write-ahead-file.js';
+import { writeAheadFiles } from './level-log-file.js';
 
 const CURRENT = /^MANIFEST-\d{1,20}\n$/;
 const BLOCK_BYTES = 32 * 1024;

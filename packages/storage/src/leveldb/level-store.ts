@@ -17,9 +17,9 @@ import { asStoreError } from '../errors.js';
 import { writeAll } from '../as-promise.js';
 import { removeCopies } from './level-copy.js';
 import { type Database, databaseAt, type LevelStoreOptions, type Tables } from './level-database.js';
-import { closedError, LevelRangeReader } from './level-reader.js';
-import { LevelReaders, lastWriteAheadFile } from './level-readers.js';
-import { memtableBytesOf } from './memory-table.js';
+import { closedError, LevelRangeReader } from './level-range-reader.js';
+import { LevelReaders, lastWriteAheadFile } from './reader-barrier.js';
+import { memtableBytesOf } from './memtable-estimate.js';
 import { isInOrder, markInOrder, misorderedVersions } from './misordered-versions.js';
 
 export type { LevelStoreOptions } from './level-database.js';
@@ -131,7 +131,7 @@ export class LevelStore implements CompactableStore {
     );
   }
 
-  /** Replaces the memtable, as a write may do. No write starts until it has been replaced (level-readers.ts). */
+  /** Replaces the memtable, as a write may do. No write starts until it has been replaced (reader-barrier.ts). */
   compact({ gte, lt }: KeyRange, done: Done<void>): void {
     this.writes.run((release) => {
       const { failure } = this;

@@ -1,6 +1,6 @@
 /**
  * Finds keys for which LevelDB may return a stale version. Release 0.1.0 wrote databases without following the rule in
- * level-readers.ts, so the versions of a key may be split across tables of one level, or be in the wrong order of
+ * reader-barrier.ts, so the versions of a key may be split across tables of one level, or be in the wrong order of
  * levels.
  *
  * It reads the tables directly, because LevelDB might compact the database on open and drop the newer version. The
@@ -18,7 +18,7 @@ import { StoreError } from '../errors.js';
 import { isUnreadable, readText } from '../read-retry.js';
 import { contentsOf, type LiveTable } from './level-manifest.js';
 import { entriesIn, blockHandlesIn, TableFile } from './table-file.js';
-import { batchesIn, operationsOf, writeAheadFiles } from './write-ahead-file.js';
+import { batchesIn, operationsOf, writeAheadFiles } from './level-log-file.js';
 
 /** LevelDB ignores files with such names. */
 const IN_ORDER_FILE = 'IN-ORDER';
@@ -165,7 +165,8 @@ function sourcesOf(tables: readonly LiveTable[]): readonly (readonly LiveTable[]
     .filter((level) => level > 0);
   const byFirstKey = (a: LiveTable, b: LiveTable): number => {
     const order = userKey(a.smallest).compare(userKey(b.smallest));
-    return order !== 0 || trailerOf(a.smallest) > trailerOf(b.smallest) ? order || -1 : 1;
+    if (order !== 0) return order;
+    return trailerOf(a.smallest) > trailerOf(b.smallest) ? -1 : 1;
   };
   return [
     ...inLevel(0)

@@ -122,7 +122,7 @@ export function readHead(store: OrderedStore): ReturnType<typeof unsealHead> {
   return unsealHead(required(store, HEAD_KEY, 'head'));
 }
 
-/** Returns a `damaged` error if the log ends before `acknowledged`, the number in the side file; otherwise null. */
+/** Returns a `damaged` error if the log ends before `acknowledged`, the number in the ack file; otherwise null. */
 export function lostTailError(
   { recovered: { marker } }: LoadedLog,
   acknowledged: MarkerNumber,

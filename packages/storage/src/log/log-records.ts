@@ -8,7 +8,7 @@
  *     i          identity
  *     m + number marker of the write with this number: a commit record that lists what it wrote
  *
- * Each record is sealed (sealed.ts) with the number of the marker that lists it. Nothing here does I/O.
+ * Each record is sealed (record-envelope.ts) with the number of the marker that lists it. Nothing here does I/O.
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, MarkerNumber, Slot } from '@kvd/paxos';
 import { bool, encodeAs, list, record, str, uint } from '@kvd/protocol';
@@ -21,7 +21,7 @@ import {
 } from '@kvd/replica';
 import { numberKey, readU53 } from '../bytes/bytes.js';
 import { extendedRecord } from '../bytes/extended-record.js';
-import { decodeBody, decodeRecord, nameOf, seal, unseal } from '../bytes/sealed.js';
+import { decodeBody, decodeRecord, nameOf, seal, unseal } from '../bytes/record-envelope.js';
 import { damaged } from '../errors.js';
 
 export const CONFIGURATIONS_KEY = Buffer.from('c');

@@ -17,7 +17,7 @@ import {
 } from '@kvd/paxos';
 import type { Done, LogStore } from '@kvd/replica';
 import { keyText } from '../bytes/bytes.js';
-import { sealedCrc } from '../bytes/sealed.js';
+import { sealedCrc } from '../bytes/record-envelope.js';
 import type { CompactableStore, Pair, StoreOp } from '../database/ordered-store.js';
 import { Reclaimer } from '../database/reclaimer.js';
 import { asStoreError, damaged, StoreError } from '../errors.js';
@@ -40,7 +40,7 @@ import {
   unsealMarker,
 } from './log-records.js';
 import type { MarkerSeries } from './marker-series.js';
-import type { SideFile } from './side-file.js';
+import type { SideFile } from './ack-file.js';
 import { WriteAheadLog } from './write-ahead-log.js';
 
 export interface LogStoreDependencies {
@@ -112,8 +112,8 @@ export class OrderedLogStore implements LogStore {
    * Writes a batch and then calls `done`.
    *
    * Rule: `done` is called only after the sync. (S1)
-   * Why safe: the side file is written between the sync and `done`. So if the log later loses its tail, that is
-   *   detected, because the side file refers to a marker that is missing.
+   * Why safe: the ack file is written between the sync and `done`. So if the log later loses its tail, that is
+   *   detected, because the ack file refers to a marker that is missing.
    */
   write(batch: Persist, done: Done<MarkerNumber>): void {
     if (this.writing) throw new Error('S1: a write of the log is in flight');

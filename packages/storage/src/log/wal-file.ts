@@ -3,7 +3,7 @@
  * preallocated by writing it in full when it is created. So a sync has no size change to record, which is most of its
  * cost on a journaling file system.
  *
- * Each write of the log takes whole sectors. Each sector is sealed (sealed.ts) with the number of the write and the
+ * Each write of the log takes whole sectors. Each sector is sealed (record-envelope.ts) with the number of the write and the
  * length of its operations. So a sector from an earlier round is never mistaken for part of a later write, and neither
  * are the bytes of a value, which never start a sector.
  */
@@ -12,7 +12,7 @@ import type { Done } from '@kvd/replica';
 import { closeSync, constants, openSync, write } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { asBuffer, readU53, U53_BYTES } from '../bytes/bytes.js';
-import { decodeRecord, sealNumbered, unseal } from '../bytes/sealed.js';
+import { decodeRecord, sealNumbered, unseal } from '../bytes/record-envelope.js';
 import type { StoreOp } from '../database/ordered-store.js';
 import { type Durability, DURABILITY } from '../durability.js';
 import { StoreError } from '../errors.js';

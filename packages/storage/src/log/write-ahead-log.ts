@@ -11,7 +11,7 @@
 import type { MarkerNumber } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
 import { keyText } from '../bytes/bytes.js';
-import { seal } from '../bytes/sealed.js';
+import { seal } from '../bytes/record-envelope.js';
 import type { OrderedStore, StoreOp } from '../database/ordered-store.js';
 import { asStoreError, damaged } from '../errors.js';
 import { WAL_KEY, type WalFile, sectorsOf, writesIn } from './wal-file.js';
@@ -91,7 +91,7 @@ export class WriteAheadLog {
    * WAL replay: writes to the database whatever is only in the WAL file. Must be called after opening a log and before
    * reading it.
    *
-   * Only the last write may lack a sector. The side file shows whether that write was acknowledged (verify-log.ts).
+   * Only the last write may lack a sector. The ack file shows whether that write was acknowledged (verify-log.ts).
    * Errors: StoreError damaged, in which case nothing was written; or a disk error.
    */
   replay(done: Done<void>): void {

@@ -1,6 +1,6 @@
 /**
  * Deleted and overwritten values must not be resurrected, whatever readers are open while LevelDB compacts
- * (level-readers.ts). With small tables, large values and few keys, most tables end between two versions of a key,
+ * (reader-barrier.ts). With small tables, large values and few keys, most tables end between two versions of a key,
  * which is where the bug can occur.
  */
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
@@ -13,11 +13,11 @@ import {
   type StoreOp,
 } from '../../src/database/ordered-store.js';
 import { type Database, databaseAt, type Tables } from '../../src/leveldb/level-database.js';
-import { LevelRangeReader } from '../../src/leveldb/level-reader.js';
+import { LevelRangeReader } from '../../src/leveldb/level-range-reader.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
-import { MemtableEstimate, memtableBytesOf } from '../../src/leveldb/memory-table.js';
+import { MemtableEstimate, memtableBytesOf } from '../../src/leveldb/memtable-estimate.js';
 import { isInOrder, misorderedVersions } from '../../src/leveldb/misordered-versions.js';
-import { writeAheadFiles } from '../../src/leveldb/write-ahead-file.js';
+import { writeAheadFiles } from '../../src/leveldb/level-log-file.js';
 import { call, randomFrom, scratch } from '../../../state/test/helpers.js';
 
 const OPTIONS = {

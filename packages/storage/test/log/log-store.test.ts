@@ -22,7 +22,7 @@ import { OrderedLogStore } from '../../src/log/log-store.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
 import { formatLogOps, freshLog, type LoadedLog, loadLog } from '../../src/log/log-loader.js';
 import { entryKey, markerKey } from '../../src/log/log-records.js';
-import { DiskSideFile, formatSide, MemorySideFile, type SideFile } from '../../src/log/side-file.js';
+import { DiskSideFile, formatSide, MemorySideFile, type SideFile } from '../../src/log/ack-file.js';
 import {
   BALLOT,
   call,
@@ -384,7 +384,7 @@ test('an entry overwritten by an older version of itself is detected', async (t)
   await t.rejects(verify(parts), /slot 1 was last written by marker 3, not 2/);
 });
 
-test('the side file survives one torn sector, but not two', (t) => {
+test('the ack file survives one torn sector, but not two', (t) => {
   const side = new MemorySideFile(formatSide(1));
   for (const marker of [2, 3, 4]) side.write(marker);
   t.equal(side.read(), 4);
@@ -439,7 +439,7 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
     closeSync(fd);
     truncateSync(join(copy, walName), end);
     const torn = await LevelStore.open(copy, options);
-    // This write was never acknowledged: the side file does not have its number.
+    // This write was never acknowledged: the ack file does not have its number.
     const side = new MemorySideFile(acknowledged.side);
     await call<void>((done) => verifyLogPart(torn, side, undefined, done));
     const loaded = await call<LoadedLog | null>((done) => loadLog(torn, done));
@@ -449,7 +449,7 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
     t.equal(loaded?.recovered.promised.counter, whole ? 9 : 0);
     if (whole) kept += 1;
     else lost += 1;
-    // With the newer side file the write counts as acknowledged, so its loss must be detected.
+    // With the newer ack file the write counts as acknowledged, so its loss must be detected.
     const ahead = new MemorySideFile(readFileSync(sidePath));
     const verdict = call<void>((done) => verifyLogPart(torn, ahead, undefined, done));
     if (whole) await verdict;

@@ -19,7 +19,7 @@ import { WRITE_AHEAD_LEVEL } from '../../src/log/write-ahead-log.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
 import { HEAD_KEY } from '../../src/log/log-records.js';
 import { DiskWalFile, SECTOR_BYTES, sectorsOf, writesIn } from '../../src/log/wal-file.js';
-import { formatSide } from '../../src/log/side-file.js';
+import { formatSide } from '../../src/log/ack-file.js';
 import {
   BALLOT,
   batch,
@@ -135,7 +135,7 @@ test('a torn last write is dropped if it was not acknowledged, and its number is
 const DAMAGES: readonly (readonly [string, (path: string) => void, RegExp])[] = [
   ['a bit flips in the last write', (path) => flip(path, 3), /marker 5 was acknowledged/],
   [
-    'a bit flips in an earlier write, and the side file is behind',
+    'a bit flips in an earlier write, and the ack file is behind',
     (path) => {
       flip(path, 1);
       writeFileSync(join(path, 'acknowledged'), formatSide(1));
@@ -143,7 +143,7 @@ const DAMAGES: readonly (readonly [string, (path: string) => void, RegExp])[] = 
     /write 4 is missing/,
   ],
   [
-    'the file is gone, and the side file is behind',
+    'the file is gone, and the ack file is behind',
     (path) => {
       rmSync(fileOf(path));
       writeFileSync(join(path, 'acknowledged'), formatSide(1));

@@ -1,7 +1,7 @@
 /** How recovery describes the commands in a slot that may be lost. */
 import { encodeCommand } from '@kvd/protocol';
 import t from 'tap';
-import { describeValue } from '../../src/recover/described.js';
+import { describeValue } from '../../src/recover/describe-commands.js';
 import { batch, bytes, del, delRange, keyed, put, text } from '../../../state/test/helpers.js';
 
 const told = (value: Parameters<typeof describeValue>[0]): unknown =>

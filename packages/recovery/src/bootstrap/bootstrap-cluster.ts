@@ -7,7 +7,7 @@
  * with chosenThrough = cutThrough = slot, so phase 1 starts above it. The oldest configuration also governs the slots
  * that no configuration is old enough for (ConfigurationHistory.at), as on any replica that started from a snapshot.
  *
- * In each directory the side file is written first and identity.json last. So an interrupted directory looks like a
+ * In each directory the ack file is written first and identity.json last. So an interrupted directory looks like a
  * used one without an identity. kvd quarantines it and does not found a cluster with it.
  */
 import { existsSync, readdirSync, rmSync } from 'node:fs';
@@ -35,7 +35,7 @@ import {
 } from '@kvd/storage';
 import { encodeIdentity, FileDisk, FORMAT_OF_LEVEL_0, FORMAT_VERSION, makeDirectory } from '@kvd/directory';
 import { formatStateOps, freshState, KvState } from '@kvd/state';
-import { seededChunk, type StateSeed } from './seed-state.js';
+import { seededChunk, type StateSeed } from './convert-snapshot.js';
 
 export interface SeedMember {
   readonly replicaId: ReplicaId;

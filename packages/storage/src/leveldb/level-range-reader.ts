@@ -1,6 +1,6 @@
 /**
  * Snapshot range scans of a LevelDB. A reader uses a LevelDB snapshot, or a copy of the database if holding the
- * snapshot would block writes (level-readers.ts).
+ * snapshot would block writes (reader-barrier.ts).
  *
  * Rule: a page is either complete or an error.
  * Why it takes care: LevelDB skips a block that it cannot read, and reports the error only at the end of an iteration.

@@ -1,5 +1,5 @@
 /**
- * The side file holds a high-water mark: the number of the last acknowledged marker. If the log later loses its tail,
+ * The ack file (`acknowledged`) holds a high-water mark: the number of the last acknowledged marker. If the log later loses its tail,
  * this number reveals the loss (ARCHITECTURE, "The log").
  *
  * The file has two sectors, each with a CRC. They are written alternately, after the log's sync and before the
@@ -26,7 +26,7 @@ export interface SideFile {
   close(): void;
 }
 
-/** The initial content of a side file. */
+/** The initial content of an ack file. */
 export function formatSide(marker: number): Buffer {
   return Buffer.concat([encodeSector(marker), encodeSector(marker)]);
 }
@@ -62,7 +62,7 @@ export class DiskSideFile implements SideFile {
   }
 }
 
-/** The side file in memory. `bytes` survives a crash of the process, as the page cache does. */
+/** The ack file in memory. `bytes` survives a crash of the process, as the page cache does. */
 export class MemorySideFile implements SideFile {
   bytes: Buffer;
 

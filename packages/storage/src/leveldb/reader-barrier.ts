@@ -13,7 +13,7 @@
  * - DoCompactionWork drops a version if there is a newer one that the oldest reader can see. So it keeps two versions
  *   only if a table contains data newer than some reader.
  * - A table is built from a memtable that was replaced. Only MakeRoomForWrite replaces it: at the start of a write that
- *   finds it full (memory-table.ts), or for a manual compaction. By the rule, every open reader then sees everything in
+ *   finds it full (memtable-estimate.ts), or for a manual compaction. By the rule, every open reader then sees everything in
  *   it. Later readers see more.
  * - When a database opens, its WAL files become tables before any read.
  * - A new table may hold several versions of a key, but it moves down the levels as a whole until a compaction leaves
@@ -29,9 +29,9 @@ import type { StoreOp } from '../database/ordered-store.js';
 import { asStoreError } from '../errors.js';
 import { LevelCopy } from './level-copy.js';
 import type { Database } from './level-database.js';
-import { type LevelRangeReader, readInterruptedError } from './level-reader.js';
-import { MemtableEstimate } from './memory-table.js';
-import { batchFromEnd, operationsOf, writeAheadFiles } from './write-ahead-file.js';
+import { type LevelRangeReader, readInterruptedError } from './level-range-reader.js';
+import { MemtableEstimate } from './memtable-estimate.js';
+import { batchFromEnd, operationsOf, writeAheadFiles } from './level-log-file.js';
 
 /** A page of a scan takes a few milliseconds. */
 const READER_WAIT_MS = 200;

@@ -1,4 +1,7 @@
-/** Reads the write-ahead log (WAL) files of a LevelDB (LevelDB's doc/log_format.md and db/write_batch.cc). */
+/**
+ * Reads LevelDB's own write-ahead log files, `NUMBER.log` (LevelDB's doc/log_format.md and db/write_batch.cc). In this
+ * folder, "WAL file" means one of these. kvd's WAL is something else (log/wal-file.ts).
+ */
 import { readdirSync } from 'node:fs';
 import type { StoreOp } from '../database/ordered-store.js';
 import { damaged } from '../errors.js';

@@ -5,7 +5,7 @@ import { ArchiveError } from '@kvd/storage';
 import type { ArchiveDirectory } from './archive-directory.js';
 import { stampOf } from './log-format.js';
 import { readSegment } from './segments.js';
-import { notInArchive, type ArchiveSegment, type RecoveryWindow } from './timeline.js';
+import { notInArchive, type ArchiveSegment, type RecoveryWindow } from './recovery-windows.js';
 
 /** The timestamps of a batch, with its slot. */
 interface SlotStamp extends ClockStamp {

@@ -1,5 +1,5 @@
 /**
- * Computes which points in time an archive can restore. A **recovery window** (`stretch`) is a contiguous run of the
+ * Computes which points in time an archive can restore. A **recovery window** is a contiguous run of the
  * log together with the base backups in it: every point from its first base backup on can be restored. These are pure
  * functions.
  */

@@ -9,7 +9,7 @@ import { type Test, test } from 'tap';
 import type { BackupError } from '@kvd/storage';
 import { openDirectory, type OpenedDirectory } from '@kvd/directory';
 import { createMemoryState, type KvState } from '@kvd/state';
-import { type SeedRequest, seedDirectories } from '../../src/seed/seed-directories.js';
+import { type SeedRequest, seedDirectories } from '../../src/bootstrap/bootstrap-cluster.js';
 import {
   call,
   flush,

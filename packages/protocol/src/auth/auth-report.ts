@@ -1,0 +1,31 @@
+/** The response to an `auth` request: whether authentication is enabled, and the tokens and roles. */
+import type { Quota, TokenStorageUsage } from './quotas.js';
+import type { Role, ExtendedRights, Token, HeldResourceCounts } from './token-records.js';
+
+export interface AuthReport {
+  /** Whether authentication is enabled. */
+  readonly enabled: boolean;
+  /** The name of the requesting token. Empty if there was none, or it was invalid. */
+  readonly name: string;
+  /** May the token do everything? */
+  readonly admin: boolean;
+  /** All tokens by name if the request asked for the list; otherwise only the requesting token. */
+  readonly tokens: readonly ReportedToken[];
+  /**
+   * The roles of these tokens, or all roles if the request asked for all tokens. Absent if not every member supports
+   * this.
+   */
+  readonly roles?: readonly Role[];
+}
+
+export interface ReportedToken extends Token {
+  /** Absent if it was not requested, or if not every member of the cluster supports it. */
+  readonly held?: HeldResourceCounts;
+  /** Absent if not every member supports it. */
+  readonly more?: ExtendedRights;
+  /** Whether the token has a password. */
+  readonly hasPassword?: boolean;
+  /** Both are absent below QUOTAS_LEVEL. */
+  readonly quota?: Quota;
+  readonly used?: TokenStorageUsage;
+}

@@ -1,0 +1,15 @@
+/** The JSON encoding of an error in an HTTP response: {"code": "KVD_…", "message": "…"}. */
+import { ERROR_CODES, type ErrorCode } from '../errors.js';
+
+export interface ErrorJson {
+  readonly code: ErrorCode;
+  readonly message: string;
+}
+
+/** Parses a kvd error from JSON. Returns null for anything else. */
+export function readErrorJson(json: unknown): ErrorJson | null {
+  if (typeof json !== 'object' || json === null) return null;
+  const { code, message } = json as Readonly<Record<string, unknown>>;
+  const known = ERROR_CODES.find((each) => each === code);
+  return known === undefined ? null : { code: known, message: String(message) };
+}

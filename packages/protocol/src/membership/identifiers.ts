@@ -1,0 +1,16 @@
+/**
+ * Identifiers that clients see. The core has types of the same shape in packages/paxos/src/types.ts, because it must
+ * not depend on this package, nor this package on the core.
+ */
+
+/** A replica's number in its cluster, from 1 to REPLICA_ID_MAX. */
+export type ReplicaId = number & { readonly _flavour?: 'ReplicaId' };
+
+/** A position in the log, from 1 on. */
+export type Slot = number & { readonly _flavour?: 'Slot' };
+
+/** 32 lower-case hex digits that identify a data directory. */
+export type Incarnation = string & { readonly _flavour?: 'Incarnation' };
+
+/** 32 lower-case hex digits that identify a cluster. */
+export type ClusterId = string & { readonly _flavour?: 'ClusterId' };
