@@ -11,10 +11,10 @@ import { FLAG, FRAME, frame, FRAME_HEADER_BYTES } from '../src/http2/frames.js';
 import { encodeHeaders, type HeaderMap } from '../src/http2/hpack.js';
 import type { Stream } from '../src/http2/stream.js';
 import type { EtcdPorts } from '../src/ports.js';
-import { CallAuthenticator } from '../src/server/callers.js';
+import { CallAuthenticator } from '../src/server/call-authenticator.js';
 import { EtcdServer } from '../src/server/etcd-server.js';
 import { JsonGateway } from '../src/server/json-gateway.js';
-import { Uploads } from '../src/server/uploads.js';
+import { Uploads } from '../src/server/upload-limiter.js';
 
 const OK = encodeHeaders([[':status', '200']]);
 const END = encodeHeaders([['end', 'yes']]);

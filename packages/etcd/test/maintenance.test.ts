@@ -10,10 +10,10 @@ import { test } from 'tap';
 import { kvctlBin, runProgram, startCluster } from '../../../test/support/cluster.js';
 import { freePorts } from '../../../test/support/ports.js';
 import { FakeReplica } from '../../kvd/test/fake-replica.js';
-import { HashKVRequest, HashKVResponse } from '../src/services/cluster-service.js';
 import type { EtcdPorts } from '../src/ports.js';
 import { EtcdServer } from '../src/server/etcd-server.js';
 import { FRAME_HEADER_BYTES, sealFrame } from '../src/server/grpc-frames.js';
+import { HashKVRequest, HashKVResponse } from '../src/services/maintenance-service.js';
 
 interface Hash {
   readonly hash: number;

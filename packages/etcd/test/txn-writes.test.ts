@@ -1,7 +1,7 @@
 /** Tests overlapping deletions in a transaction: each key is deleted by the first deletion that covers it. */
 import { test } from 'tap';
-import { writesOf } from '../src/kv/txn.js';
 import { TxnRequest } from '../src/codec/kv-messages.js';
+import { writesOf } from '../src/kv/txn-writes.js';
 
 test('deletions that overlap delete each key once', (t) => {
   const of = (...ranges: readonly (readonly [key: string, end?: string])[]): readonly string[] => {

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { Uploads } from '../src/server/uploads.js';
+import { Uploads } from '../src/server/upload-limiter.js';
 
 test('exceeding the limit of open unauthenticated requests evicts the oldest one, and none of an authenticated client', (t) => {
   const ended: string[] = [];

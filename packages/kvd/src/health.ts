@@ -39,7 +39,7 @@ try {
   const port = plainPort(flags);
   const { status, text } =
     port === null
-      ? await (await import('./health-by-options.js')).requestHealth(flags, path)
+      ? await (await import('./process/health-by-options.js')).requestHealth(flags, path)
       : await get(port, path);
   process.stdout.write(text);
   process.exitCode = status === 200 ? 0 : 1;

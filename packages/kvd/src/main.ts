@@ -2,14 +2,16 @@
  * The entry point of the `kvd` process, which runs one daemon: parses the command line, prints the ready line, handles
  * signals, and exits with the exit code. Users see no stack trace unless the log level is debug.
  */
-import { messageOf } from './basics.js';
-import { type Daemon, startDaemon } from './daemon.js';
-import { EXIT, type ExitCode, StartError } from './exit-codes.js';
+import type { Daemon } from './daemon/daemon-types.js';
+import { startDaemon } from './daemon/daemon.js';
+import { startWhenUnlocked } from './daemon/start-when-unlocked.js';
+import { messageOf } from './log/error-message.js';
 import { createLog, type DaemonLog } from './log/log.js';
-import { type KvdOptions, parseCommandLine } from './options/options.js';
-import { requireReplicaPlatform } from './platform.js';
-import { buildVersion, exitOnFault, growHeapFreely, STOP_DEADLINE_MS } from './process-setup.js';
-import { startWhenUnlocked } from './start-daemon.js';
+import type { KvdOptions } from './options/kvd-options.js';
+import { parseCommandLine } from './options/options.js';
+import { EXIT, type ExitCode, StartError } from './process/exit-codes.js';
+import { requireReplicaPlatform } from './process/platform.js';
+import { buildVersion, exitOnFault, growHeapFreely, STOP_DEADLINE_MS } from './process/process-setup.js';
 import { EphemeralData } from './storage/ephemeral-data.js';
 
 /** Prints one line on stderr and exits. */

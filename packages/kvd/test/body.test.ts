@@ -4,7 +4,7 @@ import { createServer } from 'node:http';
 import { type AddressInfo, connect } from 'node:net';
 import { test } from 'tap';
 import { readBody } from '../src/http/body.js';
-import { ConcurrencyGate } from '../src/http/concurrency-gate.js';
+import { ConcurrencyGate } from '../src/flow-control/concurrency-gate.js';
 import { exceptionResponse, jsonResponse, sendResponse } from '../src/http/respond.js';
 import { call } from './http-call.js';
 

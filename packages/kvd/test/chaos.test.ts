@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { Chaos, seededRandom } from '../src/chaos.js';
-import type { ChaosSettings } from '../src/options/options.js';
+import { Chaos, seededRandom } from '../src/faults/chaos.js';
+import type { ChaosSettings } from '../src/options/kvd-options.js';
 import { FakeClock } from './fake-clock.js';
 import { FakeReplica } from './fake-replica.js';
 

@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { OWN_TOKEN } from '@kvd/protocol';
 import { type Test, test } from 'tap';
-import { Connections } from '../src/network/connections.js';
+import { Connections } from '../src/flow-control/connection-limiter.js';
 
 async function listen(server: Server): Promise<number> {
   server.listen(0, '127.0.0.1');

@@ -6,9 +6,9 @@ import { join } from 'node:path';
 import type { Trace } from '@kvd/replica';
 import { test } from 'tap';
 import { freePorts } from '../../../test/support/ports.js';
-import { startDaemon } from '../src/daemon.js';
-import { bindPort } from '../src/http/bind-port.js';
-import { readGivenOptions } from '../src/embed/given-options.js';
+import { startDaemon } from '../src/daemon/daemon.js';
+import { bindPort } from '../src/network/bind-port.js';
+import { readGivenOptions } from '../src/embed/embedded-options.js';
 import { optionsFrom, optionsOf, ports, untilReady } from './daemons.js';
 
 test('three daemons run in one process, each with its own metrics, and leave nothing running', async (t) => {

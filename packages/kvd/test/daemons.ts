@@ -1,8 +1,9 @@
 /** Starts daemons in the test's own process. */
 import type { Test } from 'tap';
-import type { Daemon } from '../src/daemon.js';
+import type { Daemon } from '../src/daemon/daemon-types.js';
 import { createLog } from '../src/log/log.js';
-import { type KvdOptions, parseCommandLine } from '../src/options/options.js';
+import type { KvdOptions } from '../src/options/kvd-options.js';
+import { parseCommandLine } from '../src/options/options.js';
 
 export const ports = { log: await createLog('silent', {}), version: '1.2.3' };
 

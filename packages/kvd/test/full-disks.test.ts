@@ -4,7 +4,7 @@
 import type { ReplicaApi } from '@kvd/replica';
 import { test } from 'tap';
 import { until } from '../../../test/support/kvd-process.js';
-import { FullDisks } from '../src/etcd/full-disks.js';
+import { FullDisks } from '../src/etcd/full-disk-tracker.js';
 import { FakeReplica } from './fake-replica.js';
 
 test('a full disk is reported to all members until it has free space', async (t) => {

@@ -1,7 +1,7 @@
 /** Tests that an idle process releases the memory of the large values it has handled. */
 import { test } from 'tap';
-import { systemClock } from '../src/clock.js';
-import { collectGarbage } from '../src/garbage.js';
+import { systemClock } from '../src/time/clock.js';
+import { collectGarbage } from '../src/process/gc-scheduler.js';
 import { FakeClock } from './fake-clock.js';
 
 const MIB = 1024 * 1024;

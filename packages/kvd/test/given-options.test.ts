@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { test } from 'tap';
-import { flagsToCamelCase, readGivenOptions } from '../src/embed/given-options.js';
+import { flagsToCamelCase, readGivenOptions } from '../src/embed/embedded-options.js';
 import { OPTION_NAMES, OPTION_TABLE, type OptionSpec } from '../src/options/option-table.js';
 
 /** Sample values for options that take more than a number or a path. */

@@ -10,7 +10,7 @@ import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
 import { BackupDecoder, checkBackup } from '@kvd/recovery';
 import { createMemoryState, type KvState } from '@kvd/state';
-import type { BackupState } from '../src/http/snapshot-routes.js';
+import type { BackupState } from '../src/http/routes/backup/snapshot-routes.js';
 import { unavailable } from './fake-replica.js';
 import { call } from './http-call.js';
 import { serve } from './serve.js';

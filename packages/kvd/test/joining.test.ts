@@ -6,11 +6,12 @@ import type { Trace } from '@kvd/replica';
 import { pino } from 'pino';
 import { test, type Test } from 'tap';
 import { freePorts } from '../../../test/support/ports.js';
-import { type Daemon, type DaemonPorts, startDaemon } from '../src/daemon.js';
-import { findCluster } from '../src/network/joining.js';
-import { RivalClusterDetector } from '../src/network/accidental-cluster.js';
-import { FakeReplica } from './fake-replica.js';
+import type { Daemon, DaemonPorts } from '../src/daemon/daemon-types.js';
+import { startDaemon } from '../src/daemon/daemon.js';
+import { findCluster } from '../src/network/discovery.js';
+import { RivalClusterDetector } from '../src/network/rival-cluster-detector.js';
 import { optionsFrom, ports, untilReady } from './daemons.js';
+import { FakeReplica } from './fake-replica.js';
 
 const CLUSTER = 'c'.repeat(32);
 const MEMBER = { id: 1, address: 'db1:1', incarnation: 'a'.repeat(32), connected: true, role: 'voter' };

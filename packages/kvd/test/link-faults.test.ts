@@ -1,6 +1,6 @@
 /** Tests that injected link faults heal automatically. */
 import { test } from 'tap';
-import { LinkFaults } from '../src/local/link-faults.js';
+import { LinkFaults } from '../src/faults/link-faults.js';
 import { FakeClock } from './fake-clock.js';
 
 test('each cut link heals after its own duration', async (t) => {

@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import type { Test } from 'tap';
 import { freePorts } from '../../../test/support/ports.js';
-import { startDaemon } from '../src/daemon.js';
+import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { call, type Reply } from './http-call.js';
 

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { test } from 'tap';
-import { connectionsFor, openFiles, openFilesMax, watchOpenFiles } from '../src/http/open-files.js';
+import { connectionsFor, openFiles, openFilesMax, watchOpenFiles } from '../src/flow-control/open-files.js';
 import { FakeClock } from './fake-clock.js';
 
 test('the connection limit leaves enough file descriptors for the stores', (t) => {

@@ -3,12 +3,12 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import * as protocol from '@kvd/protocol';
 import { test } from 'tap';
-import { EXIT } from '../src/exit-codes.js';
-import { DEFAULT_HTTP_LIMITS } from '../src/http/http-server.js';
+import { DEFAULT_HTTP_LIMITS } from '../src/http/http-limits.js';
 import { Metrics } from '../src/metrics/metrics.js';
 import { RequestMeter } from '../src/metrics/request-meter.js';
 import { OPTION_NAMES } from '../src/options/option-table.js';
 import { parseCommandLine } from '../src/options/options.js';
+import { EXIT } from '../src/process/exit-codes.js';
 import { FakeReplica } from './fake-replica.js';
 
 const pageOf = (name: string): string =>

@@ -12,7 +12,7 @@ import {
 } from '@kvd/protocol';
 import { Socket } from 'node:net';
 import { test } from 'tap';
-import { OwnSession } from '../src/requests/own-session.js';
+import { OwnSession } from '../src/requests/gateway-session.js';
 
 const DONE: Response = { type: 'result', result: { type: 'done' } };
 const UNAVAILABLE: Response = {

@@ -1,8 +1,8 @@
 /** Tests the statistics that a replica keeps for the last hour, and its record of past problems. */
 import { test } from 'tap';
-import { PastHour } from '../src/live/past-hour.js';
+import { PastHour } from '../src/live/hour-stats-collector.js';
 import { PastProblems, type ProblemSnapshot } from '../src/live/incident-history.js';
-import { HourStats } from '../src/metrics/hour.js';
+import { HourStats } from '../src/live/hour-stats.js';
 import type { RequestCounts } from '../src/metrics/request-meter.js';
 
 const WELL: ProblemSnapshot = { leader: 1, why: '', silent: [], hasFullDisk: false, hasSlowDisk: false };

@@ -1,6 +1,6 @@
 /** Tests that the scrub after startup yields to client traffic. */
 import { test } from 'tap';
-import { scrubThrottle } from '../src/storage/directory-markers.js';
+import { scrubThrottle } from '../src/storage/scrub-throttle.js';
 
 test('the scrub continues immediately while there are no writes, and pauses when there are', async (t) => {
   const state = { appliedThrough: 7 };

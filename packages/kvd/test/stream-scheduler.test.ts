@@ -1,6 +1,6 @@
 /** Tests that each event loop iteration advances only one of the streaming responses. */
 import { test } from 'tap';
-import { yieldToOtherStreams } from '../src/http/stream-scheduler.js';
+import { yieldToOtherStreams } from '../src/flow-control/stream-scheduler.js';
 
 test('one streaming response advances per event loop iteration, in FIFO order', async (t) => {
   let turn = 0;

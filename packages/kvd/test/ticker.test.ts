@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { Ticker } from '../src/ticker.js';
+import { Ticker } from '../src/time/ticker.js';
 
 /** Waits for `wanted` timer firings. Returns the scheduled delay and the number of ticks of each. */
 function firings(

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { connect, type TLSSocket } from 'node:tls';
 import { type Test, test } from 'tap';
 import { type CertificateFiles, TestAuthority, tlsFlags } from '../../../test/support/certificates.js';
-import { startDaemon } from '../src/daemon.js';
+import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsFrom, ports, untilReady } from './daemons.js';
 
 interface Scene {

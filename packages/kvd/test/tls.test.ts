@@ -7,7 +7,7 @@ import path from 'node:path';
 import { whyNoKvd, whyUntrusted } from '@kvd/protocol';
 import { type Test, test } from 'tap';
 import { TestAuthority } from '../../../test/support/certificates.js';
-import { StartError } from '../src/exit-codes.js';
+import { StartError } from '../src/process/exit-codes.js';
 import { Certificates } from '../src/tls/certificates.js';
 import {
   expiryOf,

@@ -14,7 +14,7 @@ import {
 import { ClientSocket } from '@kvd/socket';
 import { type Test, test } from 'tap';
 import { freePorts } from '../../../test/support/ports.js';
-import { startDaemon } from '../src/daemon.js';
+import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 
 const CONNECTIONS = 10;

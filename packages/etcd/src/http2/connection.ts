@@ -2,18 +2,28 @@
  * The server side of an HTTP/2 connection (RFC 9113), implemented on a plain socket. A gRPC call costs a small fraction
  * of what it costs with node:http2, which needs several objects and event loop iterations for each stream.
  *
- * The memory that a client can make the server hold is bounded: requests by flow control (inflow.ts), and unread
+ * The memory that a client can make the server hold is bounded: requests by flow control (inbound-flow-control.ts), and unread
  * responses by backpressure, which stops dispatching the client's further calls.
  */
 import type { Socket } from 'node:net';
 import { CallLimiter } from './call-limiter.js';
+import { ClosedStreams } from './closed-streams.js';
 import { FrameReader } from './frame-reader.js';
 import { FRAME_BYTES_MAX, settingsIn, WINDOW_MAX, withoutPadding } from './frame-rules.js';
-import { ERROR, FLAG, FRAME, frame, numberFrame, SETTING, settingsFrame, STREAM_WINDOW } from './frames.js';
+import {
+  ERROR,
+  FLAG,
+  frame,
+  FRAME,
+  Http2Error,
+  numberFrame,
+  SETTING,
+  settingsFrame,
+  STREAM_WINDOW,
+} from './frames.js';
 import type { HeaderFields } from './header-rules.js';
-import { HEADER_BYTES_MAX, type HeaderMap, HpackReader, Http2Error } from './hpack.js';
-import { InboundFlowControl } from './inflow.js';
-import { ClosedStreams } from './closed-streams.js';
+import { HEADER_BYTES_MAX, type HeaderMap, HpackReader } from './hpack.js';
+import { InboundFlowControl } from './inbound-flow-control.js';
 import { SLOW_READER_LIMITS, SlowReaderDetector, type SlowReaderLimits } from './slow-reader-detector.js';
 import { Stream, type StreamTransport } from './stream.js';
 

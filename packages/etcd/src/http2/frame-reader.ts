@@ -1,7 +1,7 @@
 /** Splits a client's byte stream into HTTP/2 frames, and reassembles header blocks that span CONTINUATION frames. */
 import { checkFrame, FRAME_BYTES_MAX, headersIn, WINDOW_MAX } from './frame-rules.js';
-import { ERROR, FLAG, FRAME, FRAME_HEADER_BYTES } from './frames.js';
-import { HEADER_BYTES_MAX, Http2Error } from './hpack.js';
+import { ERROR, FLAG, FRAME, FRAME_HEADER_BYTES, Http2Error } from './frames.js';
+import { HEADER_BYTES_MAX } from './hpack.js';
 
 const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
 const NOTHING = Buffer.alloc(0);

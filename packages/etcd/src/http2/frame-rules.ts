@@ -1,8 +1,7 @@
 /**
  * Validation rules that apply to every HTTP/2 frame from a client, regardless of the state of its stream (RFC 9113, 6).
  */
-import { ERROR, FLAG, FRAME, SETTING } from './frames.js';
-import { Http2Error } from './hpack.js';
+import { ERROR, FLAG, FRAME, Http2Error, SETTING } from './frames.js';
 
 export const WINDOW_MAX = 2 ** 31 - 1;
 /** The initial maximum frame size of both endpoints. */

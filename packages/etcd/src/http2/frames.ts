@@ -1,4 +1,4 @@
-/** Constants and encoders for HTTP/2 frames (RFC 9113, 6), limited to what a gRPC server needs. */
+/** Constants, errors and encoders for HTTP/2 frames (RFC 9113, 6), limited to what a gRPC server needs. */
 
 export const FRAME = {
   data: 0,
@@ -69,4 +69,14 @@ export function numberFrame(type: number, stream: number, value: number): Buffer
   const content = Buffer.alloc(4);
   content.writeUInt32BE(value);
   return frame(type, 0, stream, content);
+}
+
+/** A connection error: the client violated the protocol, so the connection is closed. */
+export class Http2Error extends Error {
+  constructor(
+    readonly code: number,
+    message: string,
+  ) {
+    super(message);
+  }
 }

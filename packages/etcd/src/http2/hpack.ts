@@ -1,17 +1,7 @@
 /** HPACK header compression for HTTP/2 (RFC 7541): a decoder, and an encoder that uses no table. */
-import { ERROR } from './frames.js';
+import { ERROR, Http2Error } from './frames.js';
 import { HeaderFields } from './header-rules.js';
 import { CODE_LENGTHS, STATIC_TABLE } from './hpack-tables.js';
-
-/** A connection error: the client violated the protocol, so the connection is closed. */
-export class Http2Error extends Error {
-  constructor(
-    readonly code: number,
-    message: string,
-  ) {
-    super(message);
-  }
-}
 
 const COMPRESSION_ERROR = 9;
 /** Limit for the headers of one request. */

@@ -63,7 +63,7 @@ export class Stream {
   window: number;
   /** The bytes still expected, if the client announced a content length. */
   owedBytes: number | null = null;
-  /** The stream's receive window, and the received bytes that are still buffered (inflow.ts). */
+  /** The stream's receive window, and the received bytes that are still buffered (inbound-flow-control.ts). */
   room = STREAM_WINDOW;
   held = 0;
   #waiting: Buffer[] = [];

@@ -14,8 +14,9 @@ import {
   type ScanRequest,
   type TokenId,
 } from '@kvd/protocol';
-import type { ReplicaClient, Caller } from '../ports.js';
+import type { Caller } from '../ports.js';
 import { isStatus, status, statusOf } from '../services/status.js';
+import { cacheCount, cachedCount } from './count-cache.js';
 import { inTurn } from './large-response-limiter.js';
 import { isEmpty, type KeyRange, SMALLEST_KEY } from './ranges.js';
 
@@ -164,7 +165,7 @@ async function readRest(
   const { asker } = caller;
   const entries: Entry[] = [...first.entries];
   const isPage = query.limit > 0 && !countOnly && !reverse;
-  const known = isPage ? counts.get(asker)?.get(cacheKeyOf(revision, query)) : undefined;
+  const known = isPage ? cachedCount(asker, revision, query) : undefined;
   let { count } = first;
   let page = first;
   while (page.next !== null) {
@@ -184,7 +185,7 @@ async function readRest(
   const lastKey = entries.at(-1)?.key;
   // The next page begins with the first key that may come after this one.
   if (isPage && lastKey !== undefined && count > entries.length)
-    cacheCount(asker, cacheKeyOf(revision, { from: rangeOfKey(lastKey).to, to }), count - entries.length);
+    cacheCount(asker, revision, { from: rangeOfKey(lastKey).to, to }, count - entries.length);
   return { entries, count, revision };
 }
 
@@ -197,9 +198,9 @@ export async function countAfterPage(
 ): Promise<number> {
   const rest = { from: restFrom, to: range.to };
   const total =
-    counts.get(caller.asker)?.get(cacheKeyOf(revision, range)) ??
+    cachedCount(caller.asker, revision, range) ??
     count + (await readRange(caller, { ...rest, countOnly: true }, revision)).count;
-  cacheCount(caller.asker, cacheKeyOf(revision, rest), total - count);
+  cacheCount(caller.asker, revision, rest, total - count);
   return total;
 }
 
@@ -221,29 +222,4 @@ export async function checkReadable(caller: Caller, ranges: readonly KeyRange[])
     // This replica may not yet have applied a recently granted permission.
     await readPage(caller, query, null, 'stale').catch(() => readPage(caller, query, null));
   }
-}
-
-/**
- * A cache of how many keys remain after a page. etcd returns the key count of the whole range with every page, so
- * without the cache a paginating client would cause all keys to be counted each time. Entries never go stale, because
- * past revisions do not change.
- */
-const CACHED_COUNTS_MAX = 256;
-
-/**
- * Keyed by the replica client, which belongs to one replica, so the counts of several clusters in one process do not
- * mix.
- */
-const counts = new WeakMap<ReplicaClient, Map<string, number>>();
-
-function cacheCount(asker: ReplicaClient, name: string, count: number): void {
-  const known = counts.get(asker) ?? new Map<string, number>();
-  counts.set(asker, known);
-  known.set(name, count);
-  const [oldest] = known.keys();
-  if (known.size > CACHED_COUNTS_MAX && oldest !== undefined) known.delete(oldest);
-}
-
-function cacheKeyOf(revision: Revision, { from, to }: KeyRange): string {
-  return `${revision} ${Buffer.from(from).toString('base64')} ${Buffer.from(to).toString('base64')}`;
 }

@@ -6,16 +6,18 @@ import { createServer, type Server, type Socket } from 'node:net';
 import { SLOW_READER_LIMITS, type SlowReaderLimits } from '../http2/slow-reader-detector.js';
 import type { EtcdPorts } from '../ports.js';
 import { AUTH } from '../services/auth-service.js';
-import { CLUSTER, HEALTH, MAINTENANCE } from '../services/cluster-service.js';
+import { CLUSTER } from '../services/cluster-service.js';
+import { HEALTH } from '../services/health-service.js';
 import { KV } from '../services/kv-service.js';
 import { LEASES } from '../services/lease-service.js';
 import { LOCKS } from '../services/lock-service.js';
+import { MAINTENANCE } from '../services/maintenance-service.js';
 import { WATCHES } from '../services/watch-service.js';
-import { CallAuthenticator } from './callers.js';
+import { CallAuthenticator } from './call-authenticator.js';
 import { GrpcServer } from './grpc-server.js';
-import { JsonGateway } from './json-gateway.js';
 import { CallInterceptor } from './interceptor.js';
-import { UPLOAD_LIMITS, type UploadLimits, Uploads } from './uploads.js';
+import { JsonGateway } from './json-gateway.js';
+import { UPLOAD_LIMITS, type UploadLimits, Uploads } from './upload-limiter.js';
 
 const METHODS = [KV, LEASES, WATCHES, CLUSTER, MAINTENANCE, AUTH, LOCKS, HEALTH].flat();
 

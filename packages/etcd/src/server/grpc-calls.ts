@@ -14,11 +14,11 @@ import type {
   UnaryMethod,
 } from '../services/method.js';
 import { asStatus, CODE, StatusError } from '../services/status.js';
-import { logRefusal } from './callers.js';
+import { logRefusal } from './call-authenticator.js';
 import { encodeMessage, FRAME_HEADER_BYTES, FrameReader, sealFrame } from './grpc-frames.js';
 import { GrowableBuffer } from './growable-buffer.js';
 import type { HealthEndpointResponse } from './health-endpoints.js';
-import type { UploadBudget, Upload } from './uploads.js';
+import type { UploadBudget, Upload } from './upload-limiter.js';
 
 export const UNAUTHENTICATED_BYTES_MAX = 16 * 1024;
 /** Bytes to read before checking again whether the client reads its answers. */

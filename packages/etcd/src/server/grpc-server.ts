@@ -9,11 +9,11 @@ import type { Stream, StreamHandler } from '../http2/stream.js';
 import type { Caller, EtcdPorts } from '../ports.js';
 import type { Method } from '../services/method.js';
 import { asStatus, CODE, StatusError } from '../services/status.js';
-import { type CallAuthenticator, logRefusal } from './callers.js';
+import { type CallAuthenticator, logRefusal } from './call-authenticator.js';
 import { PlainHttpCall, SingleRequestCall, refuse, PendingAuthCall, BidiStreamCall } from './grpc-calls.js';
 import { readTimeout } from './grpc-frames.js';
 import { healthEndpointResponse } from './health-endpoints.js';
-import type { Uploads } from './uploads.js';
+import type { Uploads } from './upload-limiter.js';
 
 /** The dependencies shared by this server and the JSON gateway. */
 export interface EtcdServerContext {

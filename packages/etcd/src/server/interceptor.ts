@@ -5,7 +5,7 @@
 import type { Caller, EtcdPorts } from '../ports.js';
 import type { Method, ServerStreamMethod, StreamMethod, UnaryMethod } from '../services/method.js';
 import { asStatus, CODE, status, type StatusError } from '../services/status.js';
-import { logRefusal } from './callers.js';
+import { logRefusal } from './call-authenticator.js';
 
 /** Streams survive an election, as in etcd, because reopening them costs more than rejecting a call. */
 const LEADERLESS_MS = 2_500;

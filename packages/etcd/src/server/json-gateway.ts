@@ -12,7 +12,7 @@ import { fromJson, toJson } from '../codec/message-json.js';
 import type { Caller } from '../ports.js';
 import type { StreamMethod, UnaryMethod } from '../services/method.js';
 import { asStatus, CODE, status, StatusError } from '../services/status.js';
-import { logRefusal } from './callers.js';
+import { logRefusal } from './call-authenticator.js';
 import type { EtcdServerContext } from './grpc-server.js';
 import {
   errorJson,
@@ -25,7 +25,7 @@ import {
 import { UNAUTHENTICATED_BYTES_MAX } from './grpc-calls.js';
 import { GrowableBuffer } from './growable-buffer.js';
 import { healthEndpointResponse } from './health-endpoints.js';
-import type { UploadBudget } from './uploads.js';
+import type { UploadBudget } from './upload-limiter.js';
 import { serveWebSocketStream } from './websocket-calls.js';
 
 /**

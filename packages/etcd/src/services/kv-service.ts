@@ -1,12 +1,5 @@
 /** etcd's KV service: Range, RangeStream, Put, DeleteRange, Txn and Compact. */
 import { rangeOfKey, type Revision } from '@kvd/protocol';
-import { define, type DraftOf, whole } from '../codec/message.js';
-import { rangeStream } from '../kv/range-stream.js';
-import { keyValue, range } from '../kv/range.js';
-import { isEmpty, isOneKey, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
-import { checkReadable, presentRevision, readKey, readRevisionBounds, readRange } from '../kv/reads.js';
-import { checkPut, keepsSomething, txn } from '../kv/txn.js';
-import { change, guarded, hasGuards, readAfterChange, sendIdempotent, transact } from '../kv/writes.js';
 import {
   DeleteRangeRequest,
   DeleteRangeResponse,
@@ -20,6 +13,15 @@ import {
   TxnRequest,
   TxnResponse,
 } from '../codec/kv-messages.js';
+import { define, type DraftOf, whole } from '../codec/message.js';
+import { rangeStream } from '../kv/range-stream.js';
+import { keyValue, range } from '../kv/range.js';
+import { isEmpty, isOneKey, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
+import { checkReadable, presentRevision, readKey, readRange, readRevisionBounds } from '../kv/reads.js';
+import { checkPut } from '../kv/txn-validation.js';
+import { keepsSomething } from '../kv/txn-writes.js';
+import { txn } from '../kv/txn.js';
+import { change, guarded, hasGuards, readAfterChange, sendIdempotent, transact } from '../kv/writes.js';
 import type { Caller } from '../ports.js';
 import { kvdRevision, leaseNumberOf } from './id-mapping.js';
 import { serverStream, unary } from './method.js';

@@ -1,6 +1,6 @@
 /**
  * `kvctl cluster control`: injects and clears faults in a local cluster, driven by JSON lines on stdin. A replica runs
- * it on behalf of its console (packages/kvd/src/local/local-cluster.ts), and forwards the bodies of `POST /v1/local`:
+ * it on behalf of its console (packages/kvd/src/faults/local-cluster.ts), and forwards the bodies of `POST /v1/local`:
  *
  *     {"id":1}                              {"id":1,"directory":"…","replicas":[…],…}
  *     {"id":2,"do":"kill","replica":3}      {"id":2}

@@ -9,8 +9,6 @@
 import { rm } from 'node:fs/promises';
 import type { Slot } from '@kvd/paxos';
 import { reasonOf } from '@kvd/protocol';
-import type { LogStore, ReplicaStatus } from '@kvd/replica';
-import { ArchiveError } from '@kvd/storage';
 import {
   ArchiveDirectory,
   blocksOf,
@@ -20,9 +18,12 @@ import {
   type SegmentName,
 } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
-import { type Fields, readLog } from '../basics.js';
-import { type Clock, every, type Timer } from '../clock.js';
+import { ArchiveError } from '@kvd/storage';
+import type { Fields } from '../log/fields.js';
+import { readLog } from '../storage/read-log.js';
+import { type Clock, every, type Timer } from '../time/clock.js';
 import type { LogReaders } from './log-readers.js';
+import { type LogSource, originOf } from './log-source.js';
 
 /** The size limit of the spool. It also never uses more disk space than it leaves free. */
 const BYTES_MAX = 1024 * 1024 * 1024;
@@ -39,21 +40,6 @@ const FREE_BYTES_MIN = 256 * 1024 * 1024;
 const POLL_MS = 1_000;
 /** The delay before the next attempt after the disk was full or failed. */
 const PAUSE_MS = 60_000;
-
-/** This replica's log, as seen by the code that copies it. */
-export interface LogSource {
-  readonly log: Pick<LogStore, 'read'>;
-  /** The range of slots that the on-disk log holds and knows to be chosen. */
-  readonly held: () => { readonly cutThrough: Slot; readonly chosenThrough: Slot };
-  readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId' | 'ready'>;
-  readonly version: string;
-}
-
-/** Encodes the header block that identifies the cluster and replica whose log follows. */
-export function originOf({ status, version }: LogSource, firstSlot: Slot): Buffer {
-  const { clusterId, id: replicaId } = status();
-  return encodeLogItem({ type: 'origin', clusterId, replicaId, version, firstSlot });
-}
 
 interface ArchiveSpoolPorts extends LogSource {
   /** A witness stays at slot 0 forever and spools nothing. */

@@ -2,10 +2,7 @@
  * Tracks the readers (archivers) that copy the cluster's log, and the position that each has certainly saved. All
  * replicas share this information, because a returning archiver may connect to any of them.
  */
-import { readFileSync } from 'node:fs';
-import { rename, writeFile } from 'node:fs/promises';
 import type { Slot } from '@kvd/paxos';
-import { type Clock, every, type Timer } from '../clock.js';
 
 /** An archiver that was offline for longer than this takes a new base snapshot. */
 const READER_TTL_MS = 24 * 3_600_000;
@@ -60,38 +57,4 @@ export class LogReaders {
     }
     for (const name of [...this.#positions.keys()].slice(0, -READERS_MAX)) this.#positions.delete(name);
   }
-}
-
-const WRITE_MS = 5_000;
-
-interface ReadersFile {
-  readonly wallMs: number;
-  readonly readers: readonly ReaderReport[];
-}
-
-/**
- * Persists the readers across restarts: loads their file, and then keeps it up to date. The file may be stale, in which
- * case more of the log is retained.
- */
-export function persistLogReaders(known: LogReaders, path: string, clock: Clock): Timer {
-  try {
-    const { wallMs, readers } = JSON.parse(readFileSync(path, 'utf8')) as ReadersFile;
-    const sinceMs = Math.max(0, Date.now() - wallMs);
-    known.hear(readers.map((reader) => ({ ...reader, agoMs: reader.agoMs + sinceMs })));
-  } catch {
-    // The file is missing or truncated. The other replicas will report the readers.
-  }
-  let written = '[]';
-  return every(clock, WRITE_MS, async () => {
-    const readers = known.report();
-    const places = JSON.stringify(readers.map(({ name, from }) => [name, from]));
-    if (places === written) return;
-    try {
-      await writeFile(`${path}.new`, JSON.stringify({ wallMs: Date.now(), readers } satisfies ReadersFile));
-      await rename(`${path}.new`, path);
-      written = places;
-    } catch {
-      // The disk is full or has failed. The other replicas will report the readers.
-    }
-  });
 }

@@ -3,19 +3,19 @@
  * directory (tokens.ts in @kvd/protocol).
  */
 import { readFile, writeFile } from 'node:fs/promises';
+import path from 'node:path';
 import {
   NO_ORIGIN,
   OWNER_REQUEST_FILE,
-  type OwnerResponse,
   type OwnerRequest,
+  type OwnerResponse,
   type Response,
 } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
-import { every, systemClock, type Timer } from '../clock.js';
-import type { Requester } from '../requests/requester.js';
-import { onlyOnce, WHO_AM_I } from './logins.js';
-import path from 'node:path';
 import * as v from 'valibot';
+import type { Requester } from '../requests/requester.js';
+import { every, systemClock, type Timer } from '../time/clock.js';
+import { onlyOnce, WHO_AM_I } from './auth-requests.js';
 
 const POLL_MS = 1_000;
 

@@ -9,16 +9,17 @@
 import {
   ADMIN,
   ANY_TOKEN,
-  principalOf,
   type AuthReport,
-  type RequiredPermission,
   NO_TOKEN,
+  principalOf,
   type Refusal,
   refusalOf,
+  type RequiredPermission,
   type Response,
   type TokenId,
 } from '@kvd/protocol';
-import { CapacityLimiter, within } from '../basics.js';
+import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
+import { within } from '../time/timeout.js';
 
 interface AuthorizerPorts {
   readonly isWitness: boolean;

@@ -4,21 +4,12 @@
  * together with that password.
  */
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
-import {
-  type Command,
-  encodeCommand,
-  KvdError,
-  type MutateRequest,
-  NO_ORIGIN,
-  type Password,
-  type Response,
-  type TokenId,
-  tokenIdOf,
-} from '@kvd/protocol';
-import { remember } from '../basics.js';
-import { PasswordQueue, type PasswordClient } from './password-queue.js';
+import { KvdError, NO_ORIGIN, type Password, type Response, type TokenId, tokenIdOf } from '@kvd/protocol';
 import type { Requester } from '../requests/requester.js';
+import { onlyOnce, WHO_AM_I } from './auth-requests.js';
+import { remember } from './bounded-map.js';
 import { LoginSigner, verifyLoginToken } from './login-tokens.js';
+import { type PasswordClient, PasswordQueue } from './password-queue.js';
 
 /**
  * The lifetime of a login token. On a replica where it is in use, it expires only after being unused for this long
@@ -27,24 +18,9 @@ import { LoginSigner, verifyLoginToken } from './login-tokens.js';
 const LOGIN_MS = 3_600_000;
 const ID_BYTES = 16;
 const HASH_KEY_BYTES = 32;
-const TIMEOUT_MS = 5_000;
 
 /** Limits concurrent queries to the leader, since unauthenticated clients can present any number of login tokens. */
 const QUERIES_MAX = 64;
-
-/** Asks the leader whether authentication is enabled, and what permissions the request's token has. */
-export const WHO_AM_I = {
-  type: 'auth',
-  timeoutMs: TIMEOUT_MS,
-  consistency: 'linearizable',
-  list: false,
-} as const;
-
-/** Builds an idempotent write of the replica itself, which is executed once however often it is sent. */
-export function onlyOnce(idempotencyKey: Uint8Array, change: Command): MutateRequest {
-  const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encodeCommand(change) });
-  return { type: 'mutate', timeoutMs: TIMEOUT_MS, command };
-}
 
 /** The parts of the state that logins need. */
 export interface LoginState {

@@ -6,7 +6,7 @@
  */
 import { Worker } from 'node:worker_threads';
 import { KvdError } from '@kvd/protocol';
-import { remember } from '../basics.js';
+import { remember } from './bounded-map.js';
 import type { Task } from './password-thread.js';
 
 /** The client that sent a password: its address and its connection. */

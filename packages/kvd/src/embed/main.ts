@@ -3,18 +3,18 @@
  * the host program. It takes commands from the host over IPC, and exits when the host does, however the host ends.
  */
 import type { DiskWaitListener } from '@kvd/directory';
-import { messageOf } from '../basics.js';
-import type { Daemon } from '../daemon.js';
-import { EXIT, type ExitCode, StartError } from '../exit-codes.js';
+import type { Daemon } from '../daemon/daemon-types.js';
+import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
+import { messageOf } from '../log/error-message.js';
 import { createLog } from '../log/log.js';
 import { NO_ADDRESS } from '../options/addresses.js';
-import { requireReplicaPlatform } from '../platform.js';
-import { buildVersion, exitOnFault, growHeapFreely, STOP_DEADLINE_MS } from '../process-setup.js';
-import { startWhenUnlocked } from '../start-daemon.js';
+import { EXIT, type ExitCode, StartError } from '../process/exit-codes.js';
+import { requireReplicaPlatform } from '../process/platform.js';
+import { buildVersion, exitOnFault, growHeapFreely, STOP_DEADLINE_MS } from '../process/process-setup.js';
 import { EphemeralData } from '../storage/ephemeral-data.js';
-import { flagsToCamelCase, readGivenOptions } from './given-options.js';
-import type { FromReplica, GivenOptions, ToReplica } from './messages.js';
+import { flagsToCamelCase, readGivenOptions } from './embedded-options.js';
 import { HostSocket } from './host-socket.js';
+import type { FromReplica, GivenOptions, ToReplica } from './messages.js';
 
 let running: { readonly daemon: Daemon; readonly pipe: HostSocket } | null = null;
 

@@ -1,35 +1,35 @@
 /**
  * The etcd listener: serves the etcd API on its own port (--etcd). The etcd package is loaded only if it is enabled.
  */
+import type { IncomingMessage } from 'node:http';
+import type { Server, Socket } from 'node:net';
 import type { Caller, EtcdServer } from '@kvd/etcd';
 import { ADMIN, ANY_TOKEN, KvdError, OWN_TOKEN } from '@kvd/protocol';
 import type { ReplicaApi, Trace } from '@kvd/replica';
 import type { KeysHash, KeysHashQuery, KvState } from '@kvd/state';
 import { LogLimiter } from '@kvd/transport';
-import type { IncomingMessage } from 'node:http';
-import type { Server, Socket } from 'node:net';
-import { type OriginRules, enforceOriginCheck } from '../http/origin-check.js';
-import { bindPort } from '../http/bind-port.js';
-import { refuse } from '../http/refuse.js';
-import { SocketBytes } from '../metrics/socket-bytes.js';
-import { DirectorySize } from '../live/directory-size.js';
-import type { Connections } from '../network/connections.js';
-import type { HostPort } from '../options/addresses.js';
-import type { EtcdOptions } from '../options/options.js';
-import type { PasswordClient } from '../auth/password-queue.js';
-import type { Requesters } from '../requests/requesters.js';
 import type { Authorizer } from '../auth/authorizer.js';
 import { certificateTokenOf } from '../auth/identity.js';
+import { insecureMembers, insecureMembersMessage } from '../auth/insecure-members.js';
 import { LOGIN_PREFIX } from '../auth/login-tokens.js';
 import { Logins } from '../auth/logins.js';
-import { insecureMembers, insecureMembersMessage } from '../auth/insecure-members.js';
-import type { ReadLog } from '../auth/read-log.js';
-import { freeBytes } from '../storage/storage-guard.js';
+import type { PasswordClient } from '../auth/password-queue.js';
+import type { ReadLog } from '../auth/read-audit-log.js';
+import type { Connections } from '../flow-control/connection-limiter.js';
+import { enforceOriginCheck, type OriginRules } from '../http/origin-check.js';
+import { refuse } from '../http/refuse.js';
+import { SocketBytes } from '../metrics/socket-bytes.js';
+import { bindPort } from '../network/bind-port.js';
+import type { HostPort } from '../options/addresses.js';
+import type { EtcdOptions } from '../options/kvd-options.js';
+import type { Requesters } from '../requests/requester-cache.js';
+import { DirectorySize } from '../storage/directory-size.js';
+import { freeBytes } from '../storage/disk-space.js';
 import type { Certificates } from '../tls/certificates.js';
 import type { Pems } from '../tls/credentials.js';
 import { TlsPort } from '../tls/tls-port.js';
 import { EtcdAddresses } from './etcd-addresses.js';
-import { FullDisks } from './full-disks.js';
+import { FullDisks } from './full-disk-tracker.js';
 
 const HANDSHAKE_MS = 10_000;
 const REFUSAL_LOG_INTERVAL_MS = 1_000;

@@ -6,9 +6,9 @@
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { KvdError } from '@kvd/protocol';
-import { MIB } from '../basics.js';
 import { tokenOf } from '../auth/identity.js';
-import { ConcurrencyGate } from './concurrency-gate.js';
+import { ConcurrencyGate } from '../flow-control/concurrency-gate.js';
+import { MIB } from '../options/units.js';
 
 const BUDGET_BYTES = 256 * MIB;
 const WAIT_MS = 10_000;

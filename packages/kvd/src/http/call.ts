@@ -12,12 +12,12 @@ import {
   TextError,
   type TokenId,
 } from '@kvd/protocol';
-import { messageOf } from '../basics.js';
+import * as v from 'valibot';
+import { messageOf } from '../log/error-message.js';
 import type { Requester } from '../requests/requester.js';
 import { readBody } from './body.js';
 import { bad, Query, timeoutOf } from './query.js';
 import { type HttpResponse, sendResponse } from './respond.js';
-import * as v from 'valibot';
 
 const SMALL_BODY_BYTES_MAX = 64 * 1024;
 

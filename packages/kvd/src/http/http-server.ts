@@ -14,61 +14,23 @@ import type { Duplex } from 'node:stream';
 import { ANY_TOKEN, KvdError, type TokenId } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
 import { RefusalLog } from '@kvd/transport';
-import { listen, messageOf, CapacityLimiter } from '../basics.js';
-import type { Connections } from '../network/connections.js';
-import type { HostPort } from '../options/addresses.js';
 import { tokenOf } from '../auth/identity.js';
+import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
+import { ConcurrencyGate } from '../flow-control/concurrency-gate.js';
+import type { Connections } from '../flow-control/connection-limiter.js';
+import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
+import { messageOf } from '../log/error-message.js';
+import { listen } from '../network/listen.js';
+import type { HostPort } from '../options/addresses.js';
 import type { Certificates } from '../tls/certificates.js';
 import type { Pems } from '../tls/credentials.js';
 import { TlsPort } from '../tls/tls-port.js';
-import { type OriginRules, enforceOriginCheck, whyNoWebSocket } from './origin-check.js';
-import { ConcurrencyGate } from './concurrency-gate.js';
-import { allFinished, Exchange, RequestPipeline } from './request-pipeline.js';
+import { DEFAULT_HTTP_LIMITS, type HttpLimits } from './http-limits.js';
+import { enforceOriginCheck, type OriginRules, whyNoWebSocket } from './origin-check.js';
 import { badHttp, type Refusal, refuse, refusePlain } from './refuse.js';
+import { allFinished, Exchange, RequestPipeline } from './request-pipeline.js';
 import { exceptionResponse, sendResponse } from './respond.js';
 import { type HttpTargets, route } from './router.js';
-import { yieldToOtherStreams } from './stream-scheduler.js';
-
-export interface HttpLimits {
-  /** Open connections, WebSockets included. */
-  readonly connections: number;
-  /** Concurrent HTTP requests. Further ones get 429. */
-  readonly requests: number;
-  /**
-   * Pending requests on one connection, since clients may pipeline many before reading. Exceeding this closes the
-   * connection.
-   */
-  readonly unansweredOfOne: number;
-  /** Pending requests on all connections together. Exceeding this closes the connection that has the most. */
-  readonly unanswered: number;
-  /**
-   * Concurrent scans, searches, history reads and restores. Each holds a page of several MB until the client has read
-   * it. Further ones wait, and get 429 if the wait times out.
-   */
-  readonly listings: number;
-  readonly listingWaitMs: number;
-  /** The time limit from the first byte to the end of the headers. */
-  readonly headersMs: number;
-  /** The time limit from the first byte to the end of the body. */
-  readonly requestMs: number;
-  /** The idle timeout of a keep-alive connection. */
-  readonly idleMs: number;
-  /** How often headersMs and requestMs are checked. */
-  readonly checkMs: number;
-}
-
-export const DEFAULT_HTTP_LIMITS: HttpLimits = {
-  connections: 8_192,
-  requests: 1_024,
-  unansweredOfOne: 4_096,
-  unanswered: 10_000,
-  listings: 64,
-  listingWaitMs: 10_000,
-  headersMs: 10_000,
-  requestMs: 60_000,
-  idleMs: 75_000,
-  checkMs: 1_000,
-};
 
 /** The number of refused connections between two log lines. */
 const DROPS_PER_LINE = 1_000;

@@ -6,7 +6,7 @@ import type { ServerResponse } from 'node:http';
 import type { Revision } from '@kvd/protocol';
 import type { Call } from './call.js';
 import { type HttpResponse, COMMON_HEADERS, STALLED_RESPONSE_MS } from './respond.js';
-import { yieldToOtherStreams } from './stream-scheduler.js';
+import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 
 const WRITE_BYTES = 64 * 1024;
 const LINE_END = 0x0a;

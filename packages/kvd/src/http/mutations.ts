@@ -1,6 +1,6 @@
 /**
  * Submits all writes that arrive over HTTP: applies the request headers to the command, and converts the result to a
- * response. A write without an Idempotency-Key gets a sequence number in this process's session (own-session.ts), so it
+ * response. A write without an Idempotency-Key gets a sequence number in this process's session (gateway-session.ts), so it
  * can be retried when the leader fails. Its outcome is unknown (504) only if this replica never learns the result.
  */
 import type { IncomingMessage } from 'node:http';

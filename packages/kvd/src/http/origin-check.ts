@@ -15,8 +15,8 @@ import { hostname } from 'node:os';
 import { KvdError } from '@kvd/protocol';
 import { isLoopback } from '../network/loopback.js';
 import { parseAddress } from '../options/addresses.js';
-import { hostIn, originIn } from '../options/names.js';
-import type { KvdOptions } from '../options/options.js';
+import { hostIn, originIn } from '../options/host-names.js';
+import type { KvdOptions } from '../options/kvd-options.js';
 import { COMMON_HEADERS } from './respond.js';
 
 export interface OriginRules {

@@ -19,12 +19,12 @@ import {
   write,
 } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
-import type { Chaos } from '../chaos.js';
-import type { PastHour } from '../live/past-hour.js';
-import type { Requesters } from '../requests/requesters.js';
+import type { Chaos } from '../faults/chaos.js';
+import type { PastHour } from '../live/hour-stats-collector.js';
+import type { Requesters } from '../requests/requester-cache.js';
 import type { Authorizer } from '../auth/authorizer.js';
 import { mayJoin, tokenOf } from '../auth/identity.js';
-import type { ReadLog } from '../auth/read-log.js';
+import type { ReadLog } from '../auth/read-audit-log.js';
 import {
   chaosResponse,
   type DaemonInfo,
@@ -36,30 +36,30 @@ import {
   setChaos,
   statusJson,
   withoutAdminDetails,
-} from './admin-routes.js';
-import { members } from './member-routes.js';
-import { getAuth, postAuth } from './auth-routes.js';
+} from './routes/admin-routes.js';
+import { members } from './routes/member-routes.js';
+import { getAuth, postAuth } from './routes/auth-routes.js';
 import { Call } from './call.js';
-import { scan } from './scan-routes.js';
-import { folders } from './folder-routes.js';
-import { history, postCompact } from './history-routes.js';
-import { findRevisions } from './point-in-time.js';
-import { appendEntry, listJournals, readEntries } from './journal-routes.js';
-import { deleteKey, deletePrefix, getKey, putKey } from './kv-routes.js';
-import { postOutcome, postTxn } from './txn-routes.js';
-import { grantLease, keepLeaseAlive, listLeases, revokeLease, showLease } from './lease-routes.js';
-import type { LiveStreams } from './live-routes.js';
-import type { LocalRoutes } from './local-routes.js';
-import type { LogStreams } from './log-routes.js';
-import { pageResponse } from './page-routes.js';
+import { scan } from './routes/kv/scan-routes.js';
+import { folders } from './routes/kv/folder-routes.js';
+import { history, postCompact } from './routes/kv/history-routes.js';
+import { findRevisions } from './routes/kv/point-in-time.js';
+import { appendEntry, listJournals, readEntries } from './routes/journal-routes.js';
+import { deleteKey, deletePrefix, getKey, putKey } from './routes/kv/kv-routes.js';
+import { postOutcome, postTxn } from './routes/kv/txn-routes.js';
+import { grantLease, keepLeaseAlive, listLeases, revokeLease, showLease } from './routes/lease-routes.js';
+import type { LiveStreams } from './routes/console/live-routes.js';
+import type { LocalRoutes } from './routes/console/local-routes.js';
+import type { LogStreams } from './routes/backup/log-routes.js';
+import { pageResponse } from './routes/console/page-routes.js';
 import { percentDecode, splitKey } from './query.js';
-import { queueRoute, scheduleRoute } from './queue-routes.js';
+import { queueRoute, scheduleRoute } from './routes/queues/queue-routes.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse, OK, sendResponse } from './respond.js';
-import { restore } from './restore-routes.js';
-import { search } from './search-routes.js';
-import type { SlotRoutes } from './slot-routes.js';
-import type { SnapshotStreams } from './snapshot-routes.js';
-import type { WatchStreams } from './watch-routes.js';
+import { restore } from './routes/kv/restore-routes.js';
+import { search } from './routes/kv/search-routes.js';
+import type { SlotRoutes } from './routes/console/slot-routes.js';
+import type { SnapshotStreams } from './routes/backup/snapshot-routes.js';
+import type { WatchStreams } from './routes/kv/watch-routes.js';
 
 /** The objects that the routes use. */
 export interface HttpTargets {

@@ -4,10 +4,10 @@
  * shows clients what it is waiting for.
  */
 import { createServer } from 'node:http';
-import type { Trace } from '@kvd/replica';
 import type { DiskWaitListener } from '@kvd/directory';
+import type { Trace } from '@kvd/replica';
 import { type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js';
-import type { KvdOptions } from '../options/options.js';
+import type { KvdOptions } from '../options/kvd-options.js';
 import type { Certificates } from '../tls/certificates.js';
 import { TlsPort } from '../tls/tls-port.js';
 import { refuse, refusePlain } from './refuse.js';

@@ -1,6 +1,6 @@
 /** Merges the slot timelines of several replicas: puts all times on one clock, so that no step precedes its cause. */
 import { type SlotStage, StepOrder, type ReportedStep } from '@kvd/replica';
-import { yieldToOtherStreams } from '../http/stream-scheduler.js';
+import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 import type { SlotTimesReport } from './slot-times-collector.js';
 import { STAGES } from './slot-times.js';
 

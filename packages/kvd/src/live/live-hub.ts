@@ -4,9 +4,9 @@
  * a replica records and sends nothing unless it has had a subscriber recently.
  */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
-import type { Fields } from '../basics.js';
-import type { Clock, Timer } from '../clock.js';
-import type { WorkRecorder } from './work-recorder.js';
+import type { Fields } from '../log/fields.js';
+import type { Clock, Timer } from '../time/clock.js';
+import type { WorkRecorder } from './step-recorder.js';
 
 /** Receives the events. It must not block, and may drop what it cannot send. */
 export interface LiveSink {

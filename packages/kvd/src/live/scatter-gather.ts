@@ -1,6 +1,6 @@
 /** Scatter-gather: sends a query to the daemons of all other members, and waits briefly for their responses. */
 import type { ReplicaApi } from '@kvd/replica';
-import type { Clock } from '../clock.js';
+import type { Clock } from '../time/clock.js';
 
 /** The message topics of the request (`asked`) and of the response (`told`). */
 interface Topics {

@@ -3,8 +3,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { formatBallot, type LogEntry } from '@kvd/paxos';
 import { commandSummary, type JsonFields } from '@kvd/protocol';
 import { decodeBatch, type LeaderBallot, type LogStore } from '@kvd/replica';
-import { readLog } from '../basics.js';
-import { yieldToOtherStreams } from '../http/stream-scheduler.js';
+import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
+import { readLog } from '../storage/read-log.js';
 import type { SlotTimes } from './slot-times.js';
 
 const PAGE_BYTES = 1024 * 1024;

@@ -3,7 +3,7 @@
  * slots only. One that does not respond in time is reported as silent.
  */
 import type { ReplicaApi } from '@kvd/replica';
-import type { Clock } from '../clock.js';
+import type { Clock } from '../time/clock.js';
 import { ScatterGather } from './scatter-gather.js';
 import { type SlotTimes, STAGES, stageTimes, type StageTimes } from './slot-times.js';
 

@@ -5,14 +5,14 @@
  * The etcd API port serves a separate page, with the names that etcd's dashboards and alerts use.
  */
 import type { ReplicaStatus } from '@kvd/replica';
-import { Counter, exponentialBuckets, Gauge, Histogram, Registry } from 'prom-client';
-import type { StorageObserver } from '../storage/observed-storage.js';
-import type { DiskSpace } from '../storage/disk-space.js';
-import { openFiles, openFilesMax } from '../http/open-files.js';
-import type { LagSeconds } from './loop-lag.js';
 import type { PeerStats } from '@kvd/transport';
-import type { TlsStatus } from '../tls/certificates.js';
+import { Counter, exponentialBuckets, Gauge, Histogram, Registry } from 'prom-client';
+import { openFiles, openFilesMax } from '../flow-control/open-files.js';
 import { PAXOS_ROLES } from '../options/option-table.js';
+import type { DiskSpace } from '../storage/disk-space.js';
+import type { StorageObserver } from '../storage/observed-storage.js';
+import type { TlsStatus } from '../tls/tls-settings.js';
+import type { LagSeconds } from './loop-lag.js';
 import type { RequestMeter } from './request-meter.js';
 import type { ByteTotals } from './socket-bytes.js';
 

@@ -1,7 +1,7 @@
 /** Security warnings: determines whether unauthenticated clients can use a replica or read its data. */
 import { statSync } from 'node:fs';
 import type { HostPort } from '../options/addresses.js';
-import type { TlsSettings } from '../tls/certificates.js';
+import type { TlsSettings } from '../tls/tls-settings.js';
 import { isLoopback } from './loopback.js';
 
 /** Returns a warning about the address that a replica is bound to, or an empty string. */

@@ -11,7 +11,8 @@ import {
   REQUEST_BYTES_MAX,
 } from '@kvd/protocol';
 import type { PaxosRole } from '@kvd/replica';
-import { integerIn, messageOf, MIB } from '../basics.js';
+import * as v from 'valibot';
+import { messageOf } from '../log/error-message.js';
 import {
   formatAddress,
   type HostPort,
@@ -23,8 +24,9 @@ import {
   whyUnreachable,
 } from './addresses.js';
 import { expandHome } from './home-path.js';
-import { parseHostName, parseOrigin } from './names.js';
-import * as v from 'valibot';
+import { parseHostName, parseOrigin } from './host-names.js';
+import { integerIn } from './integer-schema.js';
+import { DAY_MS, MIB } from './units.js';
 
 /** Wraps a parser so that it rejects addresses that cannot be connected to. */
 function reachable<T>(
@@ -176,7 +178,6 @@ function parsePath(text: string): string {
 }
 
 export const CHAOS_MS_MAX = 3_600_000;
-export const DAY_MS = 86_400_000;
 
 export const OPTION_TABLE = {
   id: integer('give this replica a number, unique in the cluster', 1, REPLICA_ID_MAX),

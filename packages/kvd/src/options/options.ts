@@ -3,105 +3,24 @@
  * no file except the --config file, and prints nothing. Every error is a StartError (exit 2).
  */
 import { readFileSync } from 'node:fs';
-import { whyImpossible } from '@kvd/paxos';
 import { JsonError, parseJson, readPlainText, reasonOf } from '@kvd/protocol';
-import type { HistoryBounds, PaxosRole } from '@kvd/replica';
-import { MIB } from '../basics.js';
-import { badUsage, type StartError } from '../exit-codes.js';
-import type { TlsSettings } from '../tls/certificates.js';
-import {
-  describePeers,
-  formatAddress,
-  type Founder,
-  type HostPort,
-  isUnspecified,
-  parseAddress,
-  type PeerAddress,
-  whyUnreachable,
-} from './addresses.js';
+import * as v from 'valibot';
+import { badUsage, type StartError } from '../process/exit-codes.js';
+import type { TlsSettings } from '../tls/tls-settings.js';
+import { formatAddress, type HostPort, isUnspecified, parseAddress, whyUnreachable } from './addresses.js';
 import { readFlags } from './flags.js';
 import { withFreePort } from './free-port.js';
 import { expandHome } from './home-path.js';
+import { type EtcdOptions, FOUNDING_OPTIONS, type FoundingOption, type KvdOptions } from './kvd-options.js';
+import { checkCombinations } from './option-checks.js';
 import {
-  DAY_MS,
   OPTION_NAMES,
   OPTION_TABLE,
   type OptionName,
   type OptionSpec,
   type OptionValue,
 } from './option-table.js';
-import * as v from 'valibot';
-
-export interface ChaosSettings {
-  /** The probability that a role fails, at each interval. */
-  readonly failRate: number;
-  readonly intervalMs: number;
-  readonly downMs: number;
-  readonly roles: readonly PaxosRole[];
-}
-
-export interface EtcdOptions {
-  readonly listen: HostPort;
-  /** The HOST:PORT advertised to clients. */
-  readonly address: string;
-}
-
-export interface KvdOptions {
-  readonly id: number;
-  /**
-   * The founding members, sorted by id. Null when not given, as for a replica that joins, or whose data
-   * directory was used before.
-   */
-  readonly peers: readonly Founder[] | null;
-  /**
-   * HOST:PORT of the replicas to query for the membership, excluding this one. Null if this replica founds the cluster
-   * or does not need discovery.
-   */
-  readonly join: readonly string[] | null;
-  /** The address to bind, or null for this replica's own address. */
-  readonly listen: HostPort | null;
-  /** This replica's HOST:PORT as given at this start, or null to use the stored one. */
-  readonly address: string | null;
-  /** Where to serve the etcd API, or null if it is disabled. */
-  readonly etcd: EtcdOptions | null;
-  /** Addresses of other replicas that override those in the log. */
-  readonly dial: readonly PeerAddress[];
-  /** Host names accepted in requests over loopback, in addition to the replica's own. */
-  readonly allowHosts: readonly string[];
-  /** Origins whose pages may use this replica. */
-  readonly allowOrigins: readonly string[];
-  /** Null means as stored in the data directory. */
-  readonly witness: boolean | null;
-  readonly dataDirectory: string;
-  /** Null without TLS. */
-  readonly tls: TlsSettings | null;
-  readonly tickMs: number;
-  readonly electionTimeoutMs: number;
-  readonly heartbeatMs: number;
-  readonly readmit: 'auto' | 'manual';
-  readonly slowLeaderMs: number;
-  /** 0: a majority. */
-  readonly acceptQuorum: number;
-  readonly alpha: number;
-  /** The FOUNDING_OPTIONS that were given explicitly at this start. */
-  readonly foundingOptions: ReadonlyMap<FoundingOption, number>;
-  readonly inFlightSlots: number;
-  readonly batchBytes: number;
-  readonly batchCommands: number;
-  readonly snapshotSlots: number;
-  readonly history: HistoryBounds;
-  readonly logLevel: OptionValue<'log-level'>;
-  readonly logReads: boolean;
-  /** For tests: the data is deleted when the replica exits. */
-  readonly ephemeral: boolean;
-  readonly chaos: ChaosSettings;
-  /** Null: random. */
-  readonly chaosSeed: number | null;
-}
-
-/** Options that take effect only when a cluster is founded. */
-const FOUNDING_OPTIONS = ['alpha', 'accept-quorum'] as const;
-type FoundingOption = (typeof FOUNDING_OPTIONS)[number];
+import { DAY_MS, MIB } from './units.js';
 
 export type ParsedCommandLine =
   | { readonly type: 'run'; readonly options: KvdOptions }
@@ -293,59 +212,6 @@ function required<N extends OptionName>(values: Values, name: N): NonNullable<Va
     throw badUsage(`--${name} is missing: ${OPTION_TABLE[name].allowed}; kvd --help explains it`);
   }
   return value;
-}
-
-/** Checks options that depend on each other. */
-function checkCombinations(options: KvdOptions): void {
-  const { tickMs, heartbeatMs, electionTimeoutMs, alpha, inFlightSlots } = options;
-
-  demand(tickMs <= heartbeatMs, `--tick-ms (${tickMs}) must not be above --heartbeat-ms (${heartbeatMs})`);
-  demand(
-    heartbeatMs < electionTimeoutMs,
-    `--heartbeat-ms (${heartbeatMs}) must be below --election-timeout-ms (${electionTimeoutMs})`,
-  );
-  demand(inFlightSlots <= alpha, `--in-flight-slots (${inFlightSlots}) must not be above --alpha (${alpha})`);
-  if (options.peers !== null) checkFounding(options, options.peers);
-  if (options.join !== null) checkJoining(options, options.join);
-}
-
-function demand(holds: boolean, message: string): void {
-  if (!holds) throw badUsage(message);
-}
-
-function checkFounding(
-  { id, join, witness, alpha, acceptQuorum }: KvdOptions,
-  peers: readonly Founder[],
-): void {
-  demand(join === null, '--peers founds a cluster and --join joins one: only one of them can be given');
-  const own = peers.find((peer) => peer.id === id);
-  demand(own !== undefined, `--peers does not list this replica (--id ${id}): ${describePeers(peers)}`);
-  demand(
-    witness === (own?.role === 'witness'),
-    `--witness: the entry of replica ${id} in --peers does not end in /witness`,
-  );
-  const members = peers.map(({ id: replicaId, address, role }) => ({
-    replicaId,
-    incarnation: '',
-    address,
-    role,
-  }));
-  const reason = whyImpossible({ clusterId: '', alpha, replaces: 0, members, acceptQuorum });
-  demand(reason === '', `a cluster cannot be founded like this: ${reason}`);
-}
-
-function checkJoining({ address, listen, acceptQuorum }: KvdOptions, join: readonly string[]): void {
-  demand(join.length > 0, '--join names only this replica itself: name another one of the cluster');
-  demand(
-    address !== null,
-    listen === null
-      ? '--join needs --advertise or --listen, to say where peers and clients reach this replica'
-      : `--listen ${formatAddress(listen)} is an address to bind, and not one that peers can reach: give --advertise too`,
-  );
-  demand(
-    acceptQuorum === 0,
-    '--accept-quorum counts only when a cluster is founded; kvctl member quorum changes that of a running one',
-  );
 }
 
 /** This replica's address as given at this start. --listen is used only if no other option specifies it. */

@@ -6,9 +6,9 @@
 import type { ReplicaApi, ReplySink } from '@kvd/replica';
 import { errorResponse, isChange, NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
 import type { Socket } from 'node:net';
-import type { ReadLog } from '../auth/read-log.js';
-import { OwnSession } from './own-session.js';
-import { whenGone } from './when-gone.js';
+import type { ReadLog } from '../auth/read-audit-log.js';
+import { OwnSession } from './gateway-session.js';
+import { whenGone } from './client-disconnect.js';
 
 const GONE = errorResponse('KVD_OUTCOME_UNKNOWN', 'the client closed the connection');
 const STOPPED = errorResponse('KVD_OUTCOME_UNKNOWN', 'this replica stopped before the answer was known');
@@ -41,7 +41,7 @@ export class Requester implements ReplySink {
 
   /**
    * Sends a request. Never rejects: errors are returned as responses. Gives up shortly after `client` disconnects
-   * (when-gone.ts). `from` supplies the client's address for the log.
+   * (client-disconnect.ts). `from` supplies the client's address for the log.
    */
   request(request: Request, client?: Socket, from = client): Promise<Response> {
     this.#log?.onRequest(this.token, from?.remoteAddress ?? '', request);

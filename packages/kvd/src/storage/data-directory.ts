@@ -4,22 +4,23 @@
  * of corruption are in @kvd/store.
  */
 import { isIP } from 'node:net';
+import { openDirectory, type OpenedDirectory } from '@kvd/directory';
 import type { Configuration } from '@kvd/paxos';
 import type { FoundingReplica, Trace } from '@kvd/replica';
 import { DirectoryError, type DirectoryErrorKind } from '@kvd/storage';
-import { openDirectory, type OpenedDirectory } from '@kvd/directory';
-import { EXIT, type ExitCode, StartError } from '../exit-codes.js';
-import { warnLoudly } from '../log/warn.js';
 import type { StartupListener } from '../http/startup-listener.js';
-import { areMembers, queryAll, type Cluster, findCluster } from '../network/joining.js';
+import { warnLoudly } from '../log/warn.js';
+import { areMembers, type Cluster, findCluster, queryAll } from '../network/discovery.js';
 import {
   describePeers,
   NO_ADDRESS,
   parseAddress,
-  type PeerAddress,
   parsePeers,
+  type PeerAddress,
 } from '../options/addresses.js';
-import { addressIn, type KvdOptions } from '../options/options.js';
+import type { KvdOptions } from '../options/kvd-options.js';
+import { addressIn } from '../options/options.js';
+import { EXIT, type ExitCode, StartError } from '../process/exit-codes.js';
 import type { Certificates } from '../tls/certificates.js';
 
 export interface DataDirectory {

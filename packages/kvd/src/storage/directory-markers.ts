@@ -2,12 +2,13 @@
  * Records in the data directory what the next start must know: the cluster that it belongs to, corruption, and the
  * removal of this replica. All but the first also stop this daemon.
  */
-import type { ReplicaStatus, Trace } from '@kvd/replica';
-import { DirectoryError, isUnreadable, StoreError } from '@kvd/storage';
-import { KvState } from '@kvd/state';
 import type { OpenedDirectory } from '@kvd/directory';
-import { EXIT, type ExitCode } from '../exit-codes.js';
-import type { Cluster } from '../network/joining.js';
+import type { ReplicaStatus, Trace } from '@kvd/replica';
+import { KvState } from '@kvd/state';
+import { DirectoryError, isUnreadable, StoreError } from '@kvd/storage';
+import type { Cluster } from '../network/discovery.js';
+import { EXIT, type ExitCode } from '../process/exit-codes.js';
+import { scrubThrottle } from './scrub-throttle.js';
 
 export interface DirectoryMarkersPorts {
   readonly dataDirectory: string;
@@ -109,23 +110,4 @@ export class DirectoryMarkers {
       this.#ports.trace.event('warn', 'not-noted', { reason: String(error) });
     }
   }
-}
-
-/** The scrub is throttled for this long after a slot is applied. */
-const BUSY_MS = 1_000;
-const PAUSE_MS_MAX = 200;
-
-/** Throttles the scrub while clients are writing, so that it runs a quarter of the time. */
-export function scrubThrottle(state: Pick<KvState, 'appliedThrough'>): (goOn: () => void) => void {
-  let [slot, beganMs, busyUntilMs] = [state.appliedThrough, performance.now(), 0];
-  return (goOn) => {
-    const nowMs = performance.now();
-    if (state.appliedThrough !== slot) [slot, busyUntilMs] = [state.appliedThrough, nowMs + BUSY_MS];
-    const begin = (): void => {
-      beganMs = performance.now();
-      goOn();
-    };
-    if (nowMs >= busyUntilMs) begin();
-    else setTimeout(begin, Math.min(PAUSE_MS_MAX, 3 * (nowMs - beganMs)));
-  };
 }

@@ -1,9 +1,9 @@
 /** Disk space: how much is free on the disk of the data directory, and how much the directory uses. */
-import type { Repair } from '@kvd/directory';
 import { existsSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { DirectorySize } from '../live/directory-size.js';
+import type { Repair } from '@kvd/directory';
+import { DirectorySize } from './directory-size.js';
 
 export interface DiskSpace {
   /** Null if the file system does not report it. */
@@ -55,5 +55,15 @@ export class DiskSpaceMonitor {
     } catch {
       return null;
     }
+  }
+}
+
+/** Returns the free bytes on the disk of `path`, or 0 if the file system does not report them. */
+export function freeBytes(path: string): number {
+  try {
+    const { bavail, bsize } = statfsSync(path);
+    return bavail * bsize;
+  } catch {
+    return 0;
   }
 }

@@ -4,7 +4,7 @@
  */
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { EXIT, StartError } from '../exit-codes.js';
+import { EXIT, StartError } from '../process/exit-codes.js';
 
 export class EphemeralData {
   readonly #directory: string;

@@ -5,10 +5,9 @@
  * tell. A failed state store is rebuilt by the replica itself, which does not affect its vote. The guard never accesses
  * a store directly; recoverLog() belongs to the replica.
  */
-import { statfsSync } from 'node:fs';
 import type { ReplicaApi, ReplicaFailure } from '@kvd/replica';
 import { StoreError, type StoreErrorKind } from '@kvd/storage';
-import type { Clock } from '../clock.js';
+import type { Clock } from '../time/clock.js';
 
 const BACK_OFF_MIN_MS = 250;
 const BACK_OFF_MAX_MS = 10_000;
@@ -164,14 +163,4 @@ export class StorageGuard {
 
 function kindOf(error: Error): StoreErrorKind {
   return error instanceof StoreError ? error.kind : 'io';
-}
-
-/** Returns the free bytes on the disk of `path`, or 0 if the file system does not report them. */
-export function freeBytes(path: string): number {
-  try {
-    const { bavail, bsize } = statfsSync(path);
-    return bavail * bsize;
-  } catch {
-    return 0;
-  }
 }

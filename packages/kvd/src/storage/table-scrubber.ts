@@ -5,7 +5,7 @@
  */
 import type { Random } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
-import type { Clock } from '../clock.js';
+import type { Clock } from '../time/clock.js';
 
 const DAY_MS = 86_400_000;
 

@@ -4,60 +4,34 @@
  * that a peer is a replica.
  */
 import type { X509Certificate } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { type ConnectionOptions, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
 import { reasonOf, whyUntrusted } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
 import type { PeerTls } from '@kvd/transport';
-import { messageOf } from '../basics.js';
-import { badUsage } from '../exit-codes.js';
+import { messageOf } from '../log/error-message.js';
 import { warnLoudly } from '../log/warn.js';
 import { parseAddress } from '../options/addresses.js';
+import { badUsage } from '../process/exit-codes.js';
+import { CertifiedConnections } from './certified-connections.js';
 import {
-  type Credentials,
-  expiryOf,
   type CertificateProblem,
   certificateProblemsOf,
+  type Credentials,
+  expiryOf,
   isTrusted,
   parseCredentials,
   type Pems,
-  type TlsPaths,
   whyNotOfReplica,
 } from './credentials.js';
+import { PARTS, read, unreadable } from './pem-files.js';
 import type { Revocations } from './revocations.js';
-import { CertifiedConnections } from './certified-connections.js';
-
-export interface TlsSettings {
-  readonly paths: TlsPaths;
-  /** `accept` also allows incoming and outgoing connections without TLS, for migrating a cluster. */
-  readonly mode: 'require' | 'accept';
-  /** Whether clients must present a certificate issued by the CA (mutual TLS). */
-  readonly clients: 'optional' | 'required';
-}
-
-/** The TLS section of /v1/status. Times are in ISO 8601. */
-interface TlsReport {
-  readonly mode: TlsSettings['mode'];
-  readonly clients: TlsSettings['clients'];
-  readonly certExpires: string;
-  readonly caExpires: string;
-  /** Why others will reject the certificate, or why new files are not being used. Empty if there is no problem. */
-  readonly problem: string;
-}
-
-/** The TLS status that a replica reports. */
-export interface TlsStatus extends TlsReport {
-  /** Open connections without TLS. They will be closed once TLS is required. */
-  readonly plainConnections: number;
-}
+import type { TlsReport, TlsSettings } from './tls-settings.js';
 
 /**
  * How often the files are read. They may be partially written, so they are used only when two consecutive reads match.
  */
 const POLL_MS = 1_000;
-const PARTS = ['cert', 'key', 'ca'] as const;
-type Part = (typeof PARTS)[number];
 
 export class Certificates implements PeerTls {
   readonly settings: TlsSettings;
@@ -271,16 +245,4 @@ export class Certificates implements PeerTls {
     const { certExpires, caExpires } = this.report();
     this.#trace.event('info', 'tls-files-renewed', { certExpires, caExpires });
   }
-}
-
-function read(part: Part, paths: TlsPaths): string {
-  try {
-    return readFileSync(paths[part], 'latin1');
-  } catch (error) {
-    throw unreadable(part, paths, error);
-  }
-}
-
-function unreadable(part: Part, paths: TlsPaths, error: unknown): Error {
-  return new Error(`--tls-${part}: cannot read ${paths[part]}: ${reasonOf(error)}`, { cause: error });
 }

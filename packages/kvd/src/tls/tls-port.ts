@@ -6,7 +6,7 @@
 import type { Server, Socket } from 'node:net';
 import { createServer, type Server as TlsServer, TLSSocket } from 'node:tls';
 import { KvdError, whyNoTls, whyUntrusted } from '@kvd/protocol';
-import type { Fields } from '../basics.js';
+import type { Fields } from '../log/fields.js';
 import type { Certificates } from './certificates.js';
 import type { Pems } from './credentials.js';
 

@@ -447,7 +447,7 @@ export class Host implements NetworkNode {
         for (let ticks = wereTwo && isQuiet ? 2 : 1; ticks > 0; ticks -= 1)
           this.run(() => replica.tick(wallMs));
       }
-      // Mirrors the daemon's ticker (kvd/src/ticker.ts).
+      // Mirrors the daemon's ticker (kvd/src/time/ticker.ts).
       this.scheduleTick(life, ((isQuiet ? 2 : 1) * world.plan.tickMs) / this.drift, isQuiet);
     });
   }

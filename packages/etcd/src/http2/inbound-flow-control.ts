@@ -1,0 +1,96 @@
+/**
+ * Inbound flow control: limits how much a client may send before its requests are answered (RFC 9113, 5.2).
+ *
+ * Each stream starts with a small window. A longer message is granted a window for its full size, in FIFO order and
+ * only a few messages at a time. These can therefore always complete, and little is buffered for all others. If all
+ * streams simply shared the connection window, many partially received long messages could fill it and none would ever
+ * complete.
+ */
+import { ERROR, Http2Error, STREAM_WINDOW } from './frames.js';
+import type { Stream } from './stream.js';
+
+/** The window for a long message: the largest request fits, with a quarter to spare. */
+const LONG_WINDOW = 2 * 1024 * 1024;
+const LONG_MAX = 8;
+/** The maximum total bytes buffered for unanswered requests. Backpressure starts at half of this. */
+const HELD_BYTES_MAX = 128 * 1024 * 1024;
+
+export class InboundFlowControl {
+  readonly #sendWindowUpdate: (stream: Stream, bytes: number) => void;
+  /** Streams that have been granted the large window. */
+  readonly #long = new Set<Stream>();
+  /** Streams whose message is too long for their window, in FIFO order. */
+  readonly #waiting = new Set<Stream>();
+  #heldBytes = 0;
+  /** Bytes held for requests that have arrived completely. They are answered whatever the client sends next. */
+  #completeBytes = 0;
+
+  constructor(sendWindowUpdate: (stream: Stream, bytes: number) => void) {
+    this.#sendWindowUpdate = sendWindowUpdate;
+  }
+
+  /** While this is true, the connection window is not replenished. */
+  get isFull(): boolean {
+    return this.#completeBytes > HELD_BYTES_MAX / 2;
+  }
+
+  /**
+   * Accounts for bytes received on a stream.
+   * @throws Http2Error if the client exceeded the stream's window
+   */
+  receive(stream: Stream, bytes: number): void {
+    stream.room -= bytes;
+    if (stream.room < 0) throw new Http2Error(ERROR.flowControl, 'the client sent more than it may');
+  }
+
+  /**
+   * Records how many of a stream's received bytes are still buffered, and replenishes its window unless the request has
+   * ended. Returns false if all streams together buffer too much.
+   */
+  hold(stream: Stream, bytes: number, isLast: boolean): boolean {
+    this.#heldBytes += bytes - stream.held;
+    stream.held = bytes;
+    if (this.#heldBytes > HELD_BYTES_MAX) return false;
+    if (isLast) return true;
+    if (bytes > STREAM_WINDOW / 2 && !this.#long.has(stream)) {
+      this.#waiting.add(stream);
+      this.#admit();
+    }
+    this.#refill(stream);
+    return true;
+  }
+
+  /** Called when the client sends nothing more on this stream. */
+  finish(stream: Stream): void {
+    this.#completeBytes += stream.held;
+    this.#waiting.delete(stream);
+    if (this.#long.delete(stream)) this.#admit();
+  }
+
+  /** Called when the stream has closed. */
+  release(stream: Stream): void {
+    this.#heldBytes -= stream.held;
+    if (stream.isRemoteEnded) this.#completeBytes -= stream.held;
+    stream.held = 0;
+    this.#waiting.delete(stream);
+    this.#long.delete(stream);
+    this.#admit();
+  }
+
+  #admit(): void {
+    for (const stream of this.#waiting) {
+      if (this.#long.size >= LONG_MAX || this.#heldBytes > HELD_BYTES_MAX / 2) return;
+      this.#waiting.delete(stream);
+      this.#long.add(stream);
+      this.#refill(stream);
+    }
+  }
+
+  #refill(stream: Stream): void {
+    const window = this.#long.has(stream) ? LONG_WINDOW : STREAM_WINDOW;
+    const bytes = window - stream.held - stream.room;
+    if (bytes < window / 4) return;
+    stream.room += bytes;
+    this.#sendWindowUpdate(stream, bytes);
+  }
+}

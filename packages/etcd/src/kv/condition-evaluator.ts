@@ -1,0 +1,96 @@
+/**
+ * Evaluates the conditions of a transaction at one revision, and records the read set that must stay unchanged for the
+ * result to remain valid (optimistic concurrency).
+ */
+import type { Consistency, Entry, Compare as KvdCompare, RangeCompare, Revision } from '@kvd/protocol';
+import type { Compare, PutRequest, RangeRequest, TxnRequest } from '../codec/kv-messages.js';
+import type { Caller } from '../ports.js';
+import { kvdRevision } from '../services/id-mapping.js';
+import { isStatus, status, StatusError } from '../services/status.js';
+import { holdsFor } from './compares.js';
+import { findRange } from './range.js';
+import { isOneKey, rangeOf } from './ranges.js';
+import { type RangeResult, readKey, readRange } from './reads.js';
+import type { TxnPath, TxnStep } from './txn-responses.js';
+import { readsToKeep } from './txn-writes.js';
+
+/** A revision that the client specified has been compacted, so a retry would fail too. */
+export class RequestedRevisionCompacted extends StatusError {
+  constructor() {
+    const { code, message } = status('compacted');
+    super(code, message);
+  }
+}
+
+export class ConditionEvaluator {
+  readonly #caller: Caller;
+  readonly #revision: Revision;
+  readonly #consistency: Consistency;
+  readonly compares: KvdCompare[] = [];
+  readonly ranges: RangeCompare[] = [];
+  /** The values read for puts that keep the key's value or lease. */
+  readonly kept = new Map<PutRequest, Uint8Array>();
+  /** The results of reads at past revisions. */
+  readonly past = new Map<RangeRequest, RangeResult>();
+
+  constructor(caller: Caller, revision: Revision, consistency: Consistency) {
+    this.#caller = caller;
+    this.#consistency = consistency;
+    this.#revision = revision;
+  }
+
+  /** Finds the branches to take. All conditions are about the state before the transaction. */
+  async pathOf(request: TxnRequest): Promise<TxnPath> {
+    let succeeded = true;
+    for (const compare of request.compare) {
+      if (await this.#holds(compare)) continue;
+      succeeded = false;
+      break;
+    }
+    const steps: TxnStep[] = [];
+    for (const operation of succeeded ? request.success : request.failure) {
+      const { request_txn: txnWithin, request_put: put, request_range: range } = operation;
+      if (range !== null && range.revision !== 0) this.past.set(range, await this.#readPast(range));
+      if (put !== null && readsToKeep(this.#caller, put)) await this.#keep(put);
+      steps.push(txnWithin === null ? { operation } : { operation, inner: await this.pathOf(txnWithin) });
+    }
+    return { succeeded, steps };
+  }
+
+  async #holds(compare: Compare): Promise<boolean> {
+    if (isOneKey(compare)) {
+      const entry = await this.#readKey(compare.key);
+      return holdsFor(compare, entry === null ? [] : [entry]);
+    }
+    const range = rangeOf(compare);
+    const { entries, count } = await readRange(this.#caller, range, this.#revision);
+    this.ranges.push(
+      { ...range, target: 'count', comparison: '=', number: count },
+      { ...range, target: 'mod-revision', comparison: '<', number: this.#revision + 1 },
+    );
+    return holdsFor(compare, entries);
+  }
+
+  async #readPast(range: RangeRequest): Promise<RangeResult> {
+    const revision = kvdRevision(range.revision);
+    if (revision < 0) throw new RequestedRevisionCompacted();
+    if (revision > this.#revision) throw status('futureRevision');
+    try {
+      return await findRange(this.#caller, range, revision, this.#consistency);
+    } catch (error) {
+      throw isStatus(error, 'compacted') ? new RequestedRevisionCompacted() : error;
+    }
+  }
+
+  async #keep(put: PutRequest): Promise<void> {
+    const entry = await this.#readKey(put.key);
+    if (entry === null) throw status('keyNotFound');
+    this.kept.set(put, entry.value);
+  }
+
+  async #readKey(key: Uint8Array): Promise<Entry | null> {
+    const { entry } = await readKey(this.#caller, key, this.#revision);
+    this.compares.push({ key, target: 'mod-revision', comparison: '=', number: entry?.modRevision ?? 0 });
+    return entry;
+  }
+}

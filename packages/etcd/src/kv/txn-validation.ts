@@ -1,0 +1,80 @@
+/** Rejects the transactions that etcd rejects: too many operations, a missing key, or two changes to one key. */
+import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
+import type { PutRequest, RequestOp, TxnRequest } from '../codec/kv-messages.js';
+import { status } from '../services/status.js';
+import { checkRange } from './range.js';
+import { holds, type KeyRange, rangeOf } from './ranges.js';
+
+/** The maximum number of conditions, and of operations in each branch, including those of nested transactions. */
+const OPERATIONS_MAX = 128;
+/** The limit across all branches. Each put is checked against each deletion, which blocks the replica meanwhile. */
+const ALL_OPERATIONS_MAX = 4_096;
+
+interface Touched {
+  /** Key strings, with one character per byte. */
+  readonly puts: ReadonlySet<string>;
+  readonly deletes: readonly KeyRange[];
+}
+
+/** @throws StatusError */
+export function checkTxn(txn: TxnRequest): void {
+  checkOperations(txn, OPERATIONS_MAX);
+  if (countOperations(txn) > ALL_OPERATIONS_MAX) throw status('tooManyOps');
+  touchedBy(txn.success);
+  touchedBy(txn.failure);
+}
+
+/** @throws StatusError */
+export function checkPut(request: PutRequest): void {
+  if (request.key.length === 0) throw status('emptyKey');
+  if (request.ignore_value && request.value.length > 0) throw status('valueProvided');
+  if (request.ignore_lease && request.lease !== 0) throw status('leaseProvided');
+  if (request.key.length > KEY_BYTES_MAX || request.value.length > VALUE_BYTES_MAX) throw status('tooLarge');
+}
+
+function checkOperations({ compare, success, failure }: TxnRequest, max: number): void {
+  const count = Math.max(compare.length, success.length, failure.length);
+  if (count > max) throw status('tooManyOps');
+  for (const each of compare) rangeOf(each);
+  for (const each of [...success, ...failure]) {
+    if (each.request_range !== null) checkRange(each.request_range);
+    else if (each.request_put !== null) checkPut(each.request_put);
+    else if (each.request_delete_range !== null) rangeOf(each.request_delete_range);
+    else if (each.request_txn !== null) checkOperations(each.request_txn, max - count);
+    else throw status('keyNotFound');
+  }
+}
+
+function countOperations({ success, failure }: TxnRequest): number {
+  return [...success, ...failure].reduce(
+    (sum, { request_txn: inner }) => sum + 1 + (inner === null ? 0 : countOperations(inner)),
+    0,
+  );
+}
+
+/**
+ * What the operations put and delete, whichever branches are taken. No key may be put twice, or put and deleted.
+ * Deletions may overlap.
+ */
+function touchedBy(operations: readonly RequestOp[]): Touched {
+  const own = operations.flatMap(({ request_delete_range: each }) => (each === null ? [] : [rangeOf(each)]));
+  const deletes = [...own];
+  const puts = new Set<string>();
+  const add = (key: string, allowed?: ReadonlySet<string>): void => {
+    const bytes = Buffer.from(key, 'latin1');
+    if ((puts.has(key) && !allowed?.has(key)) || deletes.some((range) => holds(range, bytes)))
+      throw status('duplicateKey');
+    puts.add(key);
+  };
+  for (const { request_txn: txn } of operations) {
+    if (txn === null) continue;
+    const success = touchedBy(txn.success);
+    const failure = touchedBy(txn.failure);
+    for (const key of success.puts) add(key);
+    // Only one of the two branches is executed.
+    for (const key of failure.puts) add(key, success.puts);
+    deletes.push(...success.deletes, ...failure.deletes);
+  }
+  for (const { request_put: put } of operations) if (put !== null) add(put.key.toString('latin1'));
+  return { puts, deletes };
+}

@@ -1,0 +1,27 @@
+/** The checks and requests that the Cluster and Maintenance services share. */
+import type { MemberChange, MembersReport } from '@kvd/protocol';
+import { presentRevision, read } from '../kv/reads.js';
+import type { Caller } from '../ports.js';
+import { statusOf } from './status.js';
+
+/**
+ * The admin check for calls that this replica serves locally. If authentication is disabled, every client is an admin.
+ * @throws StatusError
+ */
+export async function checkAdmin({ token, ports }: Caller): Promise<void> {
+  const refusal = await ports.adminRefusalOf(token);
+  if (refusal !== null) throw statusOf(refusal, token);
+}
+
+/**
+ * Requests the member list from the leader, after applying `change` if there is one.
+ * @throws StatusError
+ */
+export async function requestMembers(caller: Caller, change: MemberChange | null): Promise<MembersReport> {
+  return (await read(caller, { type: 'members', change, plan: false, force: false }, 'members')).report;
+}
+
+/** Waits until this replica has applied what was acknowledged before the call. @throws StatusError */
+export async function catchUp(caller: Caller): Promise<void> {
+  await presentRevision(caller);
+}

@@ -1,0 +1,19 @@
+/** The view of the log that the archive spool and log shipping (GET /v1/log) share. */
+import type { Slot } from '@kvd/paxos';
+import { encodeLogItem } from '@kvd/recovery';
+import type { LogStore, ReplicaStatus } from '@kvd/replica';
+
+/** This replica's log, as seen by the code that copies it. */
+export interface LogSource {
+  readonly log: Pick<LogStore, 'read'>;
+  /** The range of slots that the on-disk log holds and knows to be chosen. */
+  readonly held: () => { readonly cutThrough: Slot; readonly chosenThrough: Slot };
+  readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId' | 'ready'>;
+  readonly version: string;
+}
+
+/** Encodes the header block that identifies the cluster and replica whose log follows. */
+export function originOf({ status, version }: LogSource, firstSlot: Slot): Buffer {
+  const { clusterId, id: replicaId } = status();
+  return encodeLogItem({ type: 'origin', clusterId, replicaId, version, firstSlot });
+}

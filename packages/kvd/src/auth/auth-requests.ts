@@ -1,0 +1,18 @@
+/** The authentication requests that the daemon itself sends to its replica. */
+import { type Command, encodeCommand, type MutateRequest } from '@kvd/protocol';
+
+const TIMEOUT_MS = 5_000;
+
+/** Asks the leader whether authentication is enabled, and what permissions the request's token has. */
+export const WHO_AM_I = {
+  type: 'auth',
+  timeoutMs: TIMEOUT_MS,
+  consistency: 'linearizable',
+  list: false,
+} as const;
+
+/** Builds an idempotent write of the replica itself, which is executed once however often it is sent. */
+export function onlyOnce(idempotencyKey: Uint8Array, change: Command): MutateRequest {
+  const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encodeCommand(change) });
+  return { type: 'mutate', timeoutMs: TIMEOUT_MS, command };
+}

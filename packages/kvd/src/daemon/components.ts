@@ -1,0 +1,70 @@
+/**
+ * Creates the components of a daemon, in dependency order: the replica's dependencies, the replica, its monitors, then
+ * the entry points. Each create-*.ts file wires up one group.
+ */
+import type { Replica } from '@kvd/replica';
+import type { PeerMesh } from '@kvd/transport';
+import type { Chaos } from '../faults/chaos.js';
+import type { HttpServer } from '../http/http-server.js';
+import type { LocalRoutes } from '../http/routes/console/local-routes.js';
+import type { Metrics } from '../metrics/metrics.js';
+import type { DirectoryMarkers } from '../storage/directory-markers.js';
+import type { StorageGuard } from '../storage/storage-guard.js';
+import type { TableScrubber } from '../storage/table-scrubber.js';
+import { type AccessControl, createAccessControl } from './create-access-control.js';
+import { type Archive, createArchive } from './create-archive.js';
+import type { DaemonContext } from './context.js';
+import { createChaos, createLocalRoutes, createSlowLog } from './create-fault-injection.js';
+import { createHttpServer } from './create-http-server.js';
+import { createMetrics } from './create-metrics.js';
+import { createMonitors, createReplicaMeters, type Monitors, type ReplicaMeters } from './create-monitors.js';
+import { createPeerMesh } from './create-peer-mesh.js';
+import { createReplica } from './create-replica.js';
+import { createMarkers, createStorageGuard, createTableScrubber } from './create-storage-guards.js';
+import { createWebSocketClients, type WebSocketClients } from './create-websocket-clients.js';
+
+export interface Components {
+  readonly markers: DirectoryMarkers;
+  readonly mesh: PeerMesh;
+  readonly meters: ReplicaMeters;
+  readonly replica: Replica;
+  readonly archive: Archive;
+  readonly monitors: Monitors;
+  readonly access: AccessControl;
+  readonly clients: WebSocketClients;
+  readonly chaos: Chaos;
+  readonly guard: StorageGuard;
+  /** Null for a witness, which keeps no state. */
+  readonly tableScrubber: TableScrubber | null;
+  readonly metrics: Metrics;
+  /** Null unless kvctl runs this replica. */
+  readonly localRoutes: LocalRoutes | null;
+  readonly http: HttpServer;
+}
+
+/** Neither starts the replica nor binds a port. */
+export function createComponents(context: DaemonContext): Components {
+  const later = (): Components => components;
+
+  const markers = createMarkers(context, later);
+  const mesh = createPeerMesh(context, later);
+  const slowLog = createSlowLog(context);
+  const meters = createReplicaMeters(context, later);
+  const replica = createReplica(context, { markers, mesh, slowLog, meters }, later);
+
+  const archive = createArchive(context, replica);
+  const monitors = createMonitors(context, { replica, mesh, meters, archive });
+
+  const access = createAccessControl(context, replica, monitors.requestMeter);
+  const clients = createWebSocketClients(context, { replica, monitors, access });
+  const chaos = createChaos(context, replica);
+  const guard = createStorageGuard(context, { replica, markers, diskSpace: monitors.diskSpace });
+  const tableScrubber = createTableScrubber(context, markers);
+  const metrics = createMetrics(context, { replica, mesh, meters, monitors, clients, chaos }, later);
+  const localRoutes = createLocalRoutes(context, { mesh, slowLog, chaos });
+
+  const backends = { mesh, meters, replica, archive, monitors, access, clients, chaos, metrics, localRoutes };
+  const http = createHttpServer(context, backends);
+  const components: Components = { ...backends, markers, guard, tableScrubber, http };
+  return components;
+}

@@ -1,0 +1,57 @@
+/** What the components of a daemon are built from, and how they call back into the daemon. */
+import type { Trace } from '@kvd/replica';
+import type { KvState } from '@kvd/state';
+import type { EtcdListener } from '../etcd/etcd-listener.js';
+import type { DaemonInfo } from '../http/routes/admin-routes.js';
+import type { Cluster } from '../network/discovery.js';
+import type { HostPort, PeerAddress } from '../options/addresses.js';
+import type { KvdOptions } from '../options/kvd-options.js';
+import type { ExitCode } from '../process/exit-codes.js';
+import type { DataDirectory } from '../storage/data-directory.js';
+import type { Certificates } from '../tls/certificates.js';
+
+/** Everything that is known once the data directory is open. */
+export interface DaemonContext {
+  readonly options: KvdOptions;
+  readonly directory: DataDirectory;
+  /** Null for a witness, which keeps no state. */
+  readonly state: KvState | null;
+  /** Null without TLS. */
+  readonly certificates: Certificates | null;
+  readonly trace: Trace;
+  readonly log: Trace['event'];
+  /** The version of kvd. */
+  readonly version: string;
+  /** The directory of the local cluster, or an empty string unless kvctl runs this replica. */
+  readonly localCluster: string;
+  readonly lifecycle: Lifecycle;
+}
+
+/** The parts of the daemon's lifecycle that components observe or trigger. daemon.ts implements it. */
+export interface Lifecycle {
+  /** The address that the port is bound to. */
+  listening(): HostPort;
+  /** Null if the etcd API is disabled or not yet started. */
+  etcd(): EtcdListener | null;
+  info(): DaemonInfo;
+  isStopping(): boolean;
+  /** Called when the leader, the members or the readiness have changed. */
+  onChange(): void;
+  /** Shuts down after a fatal failure. */
+  giveUp(reason: string, exitCode: ExitCode): void;
+  /** Shuts down because this replica is a member of that cluster, not of the one that it founded. */
+  yieldToCluster(cluster: Cluster): void;
+  /** Records whether a restart after the shutdown would help. */
+  setShouldRestart(shouldRestart: boolean): void;
+}
+
+/**
+ * Returns components that are created after the one that receives this function. Call it only inside a callback: no
+ * such callback runs before the replica is started.
+ */
+export type Later<T> = () => T;
+
+/** The replicas to connect to, and to direct clients to, until the membership is known. */
+export function seedPeersOf({ founding, contacts }: DataDirectory): readonly PeerAddress[] {
+  return [...new Map([...(founding ?? []), ...contacts].map((peer) => [peer.id, peer])).values()];
+}

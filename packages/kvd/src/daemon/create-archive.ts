@@ -1,0 +1,47 @@
+/** Wires up the retention of the log for archivers (`kvctl archive run`). */
+import { join } from 'node:path';
+import { performance } from 'node:perf_hooks';
+import type { Replica } from '@kvd/replica';
+import type { KvState } from '@kvd/state';
+import { ArchiveSpool } from '../archive/archive-spool.js';
+import { LogReaders } from '../archive/log-readers.js';
+import type { LogSource } from '../archive/log-source.js';
+import { freeBytes } from '../storage/disk-space.js';
+import { systemClock } from '../time/clock.js';
+import type { DaemonContext } from './context.js';
+
+export interface Archive {
+  readonly source: LogSource & { readonly state: KvState | null };
+  readonly readers: LogReaders;
+  /** Retains the log entries that archivers still need when they are offline for a long time. */
+  readonly spool: ArchiveSpool;
+}
+
+/** Also makes the replica retain the part of its log that the archivers still need. */
+export function createArchive(
+  { options, directory, state, version, log }: DaemonContext,
+  replica: Replica,
+): Archive {
+  const { dataDirectory, snapshotSlots } = options;
+  const readers = new LogReaders(() => performance.now());
+  const source: Archive['source'] = {
+    state,
+    log: directory.opened.log,
+    held: () => replica.heldSlots,
+    status: () => replica.status(),
+    version,
+  };
+  const spool = new ArchiveSpool(join(dataDirectory, 'kept-log'), {
+    ...source,
+    state: state ?? { durable: { slot: 0, revision: 0, stateHash: '' } },
+    readers,
+    snapshotSlots,
+    freeBytes: () => freeBytes(dataDirectory),
+    clock: systemClock,
+    nowMs: () => performance.now(),
+    tell: (event, fields) => log('info', event, fields),
+  });
+  // A witness has no log readers.
+  if (state !== null) replica.logReadFrom = () => spool.logNeededFrom;
+  return { source, readers, spool };
+}

@@ -1,0 +1,27 @@
+/** Wires the listener of the etcd API (--etcd) to the components that it uses. */
+import { EtcdListener } from '../etcd/etcd-listener.js';
+import type { EtcdOptions } from '../options/kvd-options.js';
+import type { Components } from './components.js';
+import type { DaemonContext } from './context.js';
+
+/** @throws StartError if its port cannot be bound */
+export function openEtcdListener(
+  etcd: EtcdOptions,
+  { options, state, certificates, trace }: DaemonContext,
+  { replica, access, guard, metrics }: Components,
+): Promise<EtcdListener> {
+  return EtcdListener.open(etcd, {
+    replica,
+    requesters: access.requesters,
+    reads: access.auditLog,
+    certificates,
+    trace,
+    dataDirectory: options.dataDirectory,
+    state,
+    isDiskFull: () => guard.isDiskFull,
+    metrics: () => metrics.text('etcd'),
+    door: access.authorizer,
+    admission: access.originRules,
+    connections: access.connections,
+  });
+}

@@ -1,0 +1,48 @@
+/** Wires up fault injection: failures of Paxos roles, and in a local cluster also slow disks and network partitions. */
+import type { Replica } from '@kvd/replica';
+import type { PeerMesh } from '@kvd/transport';
+import { Chaos, seededRandom } from '../faults/chaos.js';
+import { LinkFaults } from '../faults/link-faults.js';
+import { LocalCluster } from '../faults/local-cluster.js';
+import { SlowLog } from '../faults/slow-log.js';
+import { LocalRoutes } from '../http/routes/console/local-routes.js';
+import { isLoopback } from '../network/loopback.js';
+import { systemClock } from '../time/clock.js';
+import type { DaemonContext } from './context.js';
+
+/** Returns null unless kvctl runs this replica. */
+export function createSlowLog({ directory, localCluster }: DaemonContext): SlowLog | null {
+  return localCluster === '' ? null : new SlowLog(directory.opened.log, systemClock);
+}
+
+export function createChaos({ options, log }: DaemonContext, replica: Replica): Chaos {
+  return new Chaos(options.chaos, {
+    replica,
+    random: options.chaosSeed === null ? Math.random : seededRandom(options.chaosSeed),
+    clock: systemClock,
+    log: (event, fields) => log('info', event, fields),
+  });
+}
+
+interface LocalRoutesDependencies {
+  readonly mesh: PeerMesh;
+  readonly slowLog: SlowLog | null;
+  readonly chaos: Chaos;
+}
+
+/** Returns null unless kvctl runs this replica. */
+export function createLocalRoutes(
+  { options, localCluster, lifecycle }: DaemonContext,
+  { mesh, slowLog, chaos }: LocalRoutesDependencies,
+): LocalRoutes | null {
+  if (slowLog === null) return null;
+  return new LocalRoutes({
+    replicaId: options.id,
+    cluster: new LocalCluster(localCluster, systemClock),
+    mesh,
+    cuts: new LinkFaults(mesh, systemClock),
+    log: slowLog,
+    chaos,
+    isReachable: () => !isLoopback(lifecycle.listening().host),
+  });
+}

@@ -1,0 +1,90 @@
+/** Wires the HTTP server on the replica's port to the components that its routes and WebSocket upgrades use. */
+import { ADMIN, BACKUP, OWN_TOKEN, type Refusal, type TokenId } from '@kvd/protocol';
+import type { Replica } from '@kvd/replica';
+import type { PeerMesh } from '@kvd/transport';
+import type { Chaos } from '../faults/chaos.js';
+import { DEFAULT_HTTP_LIMITS } from '../http/http-limits.js';
+import { HttpServer, type HttpServerPorts, type UpgradeHandler } from '../http/http-server.js';
+import { LogStreams } from '../http/routes/backup/log-routes.js';
+import { SnapshotStreams } from '../http/routes/backup/snapshot-routes.js';
+import { LiveStreams } from '../http/routes/console/live-routes.js';
+import type { LocalRoutes } from '../http/routes/console/local-routes.js';
+import { SlotRoutes } from '../http/routes/console/slot-routes.js';
+import { WatchStreams } from '../http/routes/kv/watch-routes.js';
+import { SlotReader } from '../live/slot-reader.js';
+import type { Metrics } from '../metrics/metrics.js';
+import type { AccessControl } from './create-access-control.js';
+import type { Archive } from './create-archive.js';
+import type { DaemonContext } from './context.js';
+import type { Monitors, ReplicaMeters } from './create-monitors.js';
+import type { WebSocketClients } from './create-websocket-clients.js';
+
+interface HttpDependencies {
+  readonly mesh: PeerMesh;
+  readonly meters: ReplicaMeters;
+  readonly replica: Replica;
+  readonly archive: Archive;
+  readonly monitors: Monitors;
+  readonly access: AccessControl;
+  readonly clients: WebSocketClients;
+  readonly chaos: Chaos;
+  readonly metrics: Metrics;
+  readonly localRoutes: LocalRoutes | null;
+}
+
+export function createHttpServer(context: DaemonContext, dependencies: HttpDependencies): HttpServer {
+  const { directory, certificates, log } = context;
+  const { mesh, clients, access } = dependencies;
+  const ports: HttpServerPorts = {
+    targets: createRouteTargets(context, dependencies),
+    upgrades: new Map<string, UpgradeHandler>([
+      ['/peer', (request, socket, head) => mesh.handleUpgrade(request, socket, head)],
+      ['/client', clients.accept],
+    ]),
+    admission: access.originRules,
+    certificates,
+    connections: access.connections,
+    nameOf: (token) => directory.opened.state.rights.nameOf(token),
+    log,
+  };
+  return new HttpServer(ports, { ...DEFAULT_HTTP_LIMITS, connections: access.connections.acceptedMax });
+}
+
+function createRouteTargets(
+  { options, directory, state, certificates, lifecycle }: DaemonContext,
+  { meters, replica, archive, monitors, access, chaos, metrics, localRoutes }: HttpDependencies,
+): HttpServerPorts['targets'] {
+  const { requesters, authorizer, auditLog } = access;
+  const { times } = meters.recorder;
+  // Use the local state if there is one. Asking the leader would show up as a request in the live view.
+  const authorizeLiveView = (token: TokenId): Refusal | null | Promise<Refusal | null> =>
+    (state === null ? authorizer : replica).refusalOf(ADMIN, token);
+  return {
+    replica,
+    requesters,
+    door: authorizer,
+    requiresTls: certificates?.acceptsPlain === false,
+    reads: auditLog,
+    watches: new WatchStreams(replica),
+    snapshots: new SnapshotStreams({ ...archive.source, wallMs: Date.now }),
+    log: new LogStreams({
+      ...archive.source,
+      kept: archive.spool,
+      readers: archive.readers,
+      ask: (request) => requesters.of(OWN_TOKEN).request(request),
+      refusalOf: (token) => replica.refusalOf(BACKUP, token),
+    }),
+    slots: new SlotRoutes({
+      status: () => replica.status(),
+      times,
+      inquiry: monitors.slotTimes,
+      reader: new SlotReader(directory.opened.log, times),
+    }),
+    hour: monitors.hourStats,
+    local: localRoutes,
+    live: new LiveStreams(monitors.live, options.id, authorizeLiveView),
+    chaos,
+    metrics,
+    facts: () => lifecycle.info(),
+  };
+}

@@ -1,0 +1,45 @@
+/** Wires the Prometheus metrics to the components that own their values. */
+import type { Replica } from '@kvd/replica';
+import type { PeerMesh } from '@kvd/transport';
+import type { Chaos } from '../faults/chaos.js';
+import type { HttpServer } from '../http/http-server.js';
+import { Metrics } from '../metrics/metrics.js';
+import type { Certificates } from '../tls/certificates.js';
+import type { TlsStatus } from '../tls/tls-settings.js';
+import type { DaemonContext, Later } from './context.js';
+import type { Monitors, ReplicaMeters } from './create-monitors.js';
+import type { WebSocketClients } from './create-websocket-clients.js';
+
+interface MetricsDependencies {
+  readonly replica: Replica;
+  readonly mesh: PeerMesh;
+  readonly meters: ReplicaMeters;
+  readonly monitors: Monitors;
+  readonly clients: WebSocketClients;
+  readonly chaos: Chaos;
+}
+
+export function createMetrics(
+  { options, state, certificates, version, lifecycle }: DaemonContext,
+  { replica, mesh, meters, monitors, clients, chaos }: MetricsDependencies,
+  later: Later<{ readonly http: HttpServer }>,
+): Metrics {
+  return new Metrics(options.id, version, monitors.requestMeter, {
+    status: () => replica.status(),
+    chaosKills: () => chaos.kills,
+    httpRequests: () => later().http.activeRequests,
+    clients: () => ({ connections: clients.listener.stats().connections, ...clients.bytes.totals() }),
+    peers: () => mesh.stats(),
+    etcdBytes: () => lifecycle.etcd()?.bytes.totals(),
+    slowMs: () => replica.slowMs,
+    recentLag: () => meters.loopLag.recent(),
+    room: () => monitors.diskSpace.read(),
+    clockOffsetMs: () => monitors.peerPoller.clockOffsetMs,
+    ...(state !== null && { keys: () => state.keys }),
+    ...(certificates !== null && { tls: () => tlsStatusOf(certificates, later().http) }),
+  });
+}
+
+export function tlsStatusOf(certificates: Certificates, http: HttpServer): TlsStatus {
+  return { ...certificates.report(), plainConnections: http.plainConnections };
+}

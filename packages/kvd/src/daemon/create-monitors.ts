@@ -1,0 +1,125 @@
+/** Wires up the components that measure the replica and its peers, and the ticker that drives them and the replica. */
+import { join } from 'node:path';
+import { performance } from 'node:perf_hooks';
+import type { Replica } from '@kvd/replica';
+import type { PeerMesh } from '@kvd/transport';
+import { statusJson } from '../http/routes/admin-routes.js';
+import { PastHour } from '../live/hour-stats-collector.js';
+import { LiveHub } from '../live/live-hub.js';
+import { LoadMeter } from '../live/load-meter.js';
+import { SlotTimesCollector } from '../live/slot-times-collector.js';
+import { WorkRecorder } from '../live/step-recorder.js';
+import { LoopLag } from '../metrics/loop-lag.js';
+import type { Metrics } from '../metrics/metrics.js';
+import { RequestMeter } from '../metrics/request-meter.js';
+import { SlownessMeter } from '../metrics/slowness.js';
+import { PeerPoller } from '../network/peer-poller.js';
+import { DirectorySize } from '../storage/directory-size.js';
+import { DiskSpaceMonitor } from '../storage/disk-space.js';
+import { AgreedClock } from '../time/agreed-clock.js';
+import { systemClock } from '../time/clock.js';
+import { Ticker } from '../time/ticker.js';
+import { WallClock } from '../time/wall-clock.js';
+import type { Archive } from './create-archive.js';
+import type { DaemonContext, Later } from './context.js';
+
+/** The meters that the replica and its stores report to. They are created before the replica. */
+export interface ReplicaMeters {
+  readonly wallClock: WallClock;
+  readonly loopLag: LoopLag;
+  readonly slowness: SlownessMeter;
+  readonly load: LoadMeter;
+  readonly recorder: WorkRecorder;
+}
+
+/** The components that observe the replica. They are created after it. */
+export interface Monitors {
+  readonly peerPoller: PeerPoller;
+  readonly slotTimes: SlotTimesCollector;
+  readonly live: LiveHub;
+  readonly requestMeter: RequestMeter;
+  readonly diskSpace: DiskSpaceMonitor;
+  readonly hourStats: PastHour;
+  readonly ticker: Ticker;
+}
+
+export function createReplicaMeters(
+  { options }: DaemonContext,
+  later: Later<{ readonly replica: Replica; readonly monitors: Monitors; readonly metrics: Metrics }>,
+): ReplicaMeters {
+  const wallClock = new WallClock();
+  const nowMs = (): number => wallClock.nowMs();
+  return {
+    wallClock,
+    loopLag: new LoopLag((seconds) => later().metrics.loopLagged(seconds)),
+    slowness: new SlownessMeter((slowMs) => {
+      later().replica.slowMs = slowMs;
+    }),
+    load: new LoadMeter(options.dataDirectory, () => later().monitors.requestMeter.answered),
+    recorder: new WorkRecorder(options.id, nowMs, () => later().monitors.live.onSteps()),
+  };
+}
+
+interface MonitorDependencies {
+  readonly replica: Replica;
+  readonly mesh: PeerMesh;
+  readonly meters: ReplicaMeters;
+  readonly archive: Archive;
+}
+
+export function createMonitors(context: DaemonContext, dependencies: MonitorDependencies): Monitors {
+  const { options, directory, lifecycle } = context;
+  const { replica, meters } = dependencies;
+  const { wallClock, loopLag, slowness, load, recorder } = meters;
+  const peerPoller = createPeerPoller(options.dataDirectory, dependencies);
+  const slotTimes = new SlotTimesCollector(replica, recorder.times, systemClock);
+  const live = new LiveHub({
+    replica,
+    recorder,
+    clock: systemClock,
+    nowMs: () => performance.now(),
+    describe: () => ({
+      status: statusJson(replica.status(), lifecycle.info()),
+      load: load.read(),
+      leadership: recorder.leadership,
+    }),
+  });
+  const requestMeter = new RequestMeter(replica);
+  const diskSpace = new DiskSpaceMonitor(
+    options.dataDirectory,
+    () => directory.opened.hasReserve(),
+    directory.opened.repairs,
+  );
+  const hourStats = new PastHour({
+    replica,
+    clock: systemClock,
+    nowMs: () => wallClock.nowMs(),
+    leadership: () => recorder.leadership,
+    tally: () => requestMeter.tally,
+    disk: () => diskSpace.disk,
+    isDiskFull: () => diskSpace.lastBytes !== null,
+  });
+  const agreedClock = new AgreedClock(() => peerPoller.clockOffsetMs);
+  const tickMeters = [slowness, loopLag, wallClock, hourStats];
+  const ticker = new Ticker(options.tickMs, replica, tickMeters, () => agreedClock.nowMs());
+  return { peerPoller, slotTimes, live, requestMeter, diskSpace, hourStats, ticker };
+}
+
+function createPeerPoller(
+  dataDirectory: string,
+  { replica, mesh, archive }: MonitorDependencies,
+): PeerPoller {
+  const sizes = ['state', 'values'].map((name) => new DirectorySize(join(dataDirectory, name)));
+  return new PeerPoller({
+    peers: () =>
+      mesh
+        .stats()
+        .filter(({ connected }) => connected)
+        .map(({ id }) => id),
+    tellOwner: (to, topic, body) => replica.tellOwner(to, topic, body),
+    readers: archive.readers,
+    stateBytes: () => sizes.reduce((sum, size) => sum + size.read(performance.now()), 0),
+    clock: systemClock,
+    nowMs: Date.now,
+  });
+}

@@ -1,0 +1,46 @@
+/** Wires the connections to other replicas to the replica. They stay disabled until the port is bound. */
+import { Socket } from 'node:net';
+import { OWN_TOKEN } from '@kvd/protocol';
+import type { Replica, TransportHandler } from '@kvd/replica';
+import { DEFAULT_PEER_LIMITS, PeerMesh } from '@kvd/transport';
+import { RivalClusterDetector } from '../network/rival-cluster-detector.js';
+import type { AccessControl } from './create-access-control.js';
+import { type DaemonContext, type Later, seedPeersOf } from './context.js';
+
+export function createPeerMesh(
+  { options, directory, certificates, trace, lifecycle }: DaemonContext,
+  later: Later<{ readonly replica: Replica; readonly access: AccessControl }>,
+): PeerMesh {
+  const handler: TransportHandler = {
+    onPeerFrame: (from, bytes) => later().replica.onPeerFrame(from, bytes),
+    onPeerConnected: (from, address, clusterId, level) =>
+      later().replica.onPeerConnected(from, address, clusterId, level),
+    onPeerDisconnected: (from) => later().replica.onPeerDisconnected(from),
+    isLeading: () => later().replica.isLeading(),
+    onTwinGone: (from) => later().replica.onTwinGone(from),
+  };
+  const rivalDetector = new RivalClusterDetector({
+    status: () => later().replica.status(),
+    certificates,
+    giveWay: (cluster) => lifecycle.yieldToCluster(cluster),
+  });
+  const { identity, clusterId, foundingList: founding } = directory.opened;
+  const mesh = new PeerMesh({
+    identity,
+    address: directory.address,
+    clusterId,
+    founding,
+    handler,
+    trace,
+    tls: certificates,
+    limits: { twinAloneMs: Math.max(DEFAULT_PEER_LIMITS.twinAloneMs, 3 * options.electionTimeoutMs) },
+    onProven: (socket) => {
+      if (socket instanceof Socket) later().access.connections.know(socket, OWN_TOKEN);
+    },
+    onRival: (handshake) => void rivalDetector.onDialled(handshake),
+  });
+  mesh.isCutOff = true;
+  // These addresses are used until the replica learns a configuration.
+  mesh.setPeers(seedPeersOf(directory).map((peer) => options.dial.find(({ id }) => id === peer.id) ?? peer));
+  return mesh;
+}

@@ -1,0 +1,116 @@
+/** Wires the replica to its stores and its transport, and routes its events to the components that handle them. */
+import { nextTime } from '@kvd/protocol';
+import { Replica } from '@kvd/replica';
+import { isUnreadable } from '@kvd/storage';
+import type { PeerMesh } from '@kvd/transport';
+import type { SlowLog } from '../faults/slow-log.js';
+import type { Metrics } from '../metrics/metrics.js';
+import type { DirectoryMarkers } from '../storage/directory-markers.js';
+import { ObservedLog, stateListener, type StorageObserver } from '../storage/observed-storage.js';
+import type { StorageGuard } from '../storage/storage-guard.js';
+import type { TableScrubber } from '../storage/table-scrubber.js';
+import type { DaemonContext, Later } from './context.js';
+import type { Monitors, ReplicaMeters } from './create-monitors.js';
+import { replicaOptions } from './replica-options.js';
+
+interface ReplicaDependencies {
+  readonly markers: DirectoryMarkers;
+  readonly mesh: PeerMesh;
+  readonly slowLog: SlowLog | null;
+  readonly meters: ReplicaMeters;
+}
+
+/** The components that the replica reports to. */
+interface ReplicaObservers {
+  readonly monitors: Monitors;
+  readonly guard: StorageGuard;
+  readonly tableScrubber: TableScrubber | null;
+  readonly metrics: Metrics;
+}
+
+export function createReplica(
+  context: DaemonContext,
+  { markers, mesh, slowLog, meters }: ReplicaDependencies,
+  later: Later<ReplicaObservers>,
+): Replica {
+  const { options, directory, trace, lifecycle } = context;
+  const { opened } = directory;
+  const observer = storageObserverOf(meters, later);
+  /** Whether the disk was full at the last failure of the state store. Such a failure is not corruption. */
+  let stateFailedOnFullDisk = false;
+
+  return new Replica(replicaOptions(options, directory), {
+    log: new ObservedLog(slowLog ?? opened.log, observer),
+    state: opened.state,
+    transport: mesh,
+    trace,
+    recorder: meters.recorder,
+    random: Math.random,
+    nextTime,
+    endOfTurn: (task) => void setImmediate(task),
+    listeners: {
+      onChange: () => lifecycle.onChange(),
+      onCluster: (clusterId) => markers.setCluster(clusterId),
+      onOwnerMessage: (from, topic, body) => dispatchMessage(context, later().monitors, from, topic, body),
+      onStateWork: stateListener(observer),
+      onStateRebuilt: (reason) => {
+        try {
+          if (!stateFailedOnFullDisk) later().monitors.diskSpace.repairs = opened.noteRebuilt(reason);
+        } catch (error) {
+          trace.event('warn', 'not-noted', { reason: String(error) });
+        }
+      },
+      onFailure: (failure) => {
+        if (failure.kind === 'state') stateFailedOnFullDisk = later().monitors.diskSpace.lastBytes !== null;
+        if (failure.kind === 'removed') return markers.onRemoved(failure.slot);
+        // Two processes ran on copies of the same directory and the other one is gone, so a restart helps.
+        if (failure.kind === 'rolled-back') lifecycle.setShouldRestart(mesh.whyMuted() !== '');
+        if (failure.kind === 'state' && isUnreadable(failure.error)) later().tableScrubber?.hurry();
+        later().guard.onFailure(failure);
+      },
+    },
+  });
+}
+
+function storageObserverOf(
+  { slowness, load }: ReplicaMeters,
+  later: Later<ReplicaObservers>,
+): StorageObserver {
+  return {
+    logWriting: () => {
+      slowness.writeBegan();
+      load.writeBegan();
+    },
+    logWritten: (entries, bytes, seconds) => {
+      slowness.writeEnded();
+      load.writeEnded();
+      later().metrics.storage.logWritten(entries, bytes, seconds);
+      later().guard.onLogWritten();
+    },
+    stateFlushed: (seconds) => later().metrics.storage.stateFlushed(seconds),
+    failed: (part, error) => {
+      if (part === 'log') slowness.writeEnded();
+      later().metrics.storage.failed(part, error);
+      later().guard.onStoreError(error);
+    },
+  };
+}
+
+/** Dispatches a daemon-to-daemon message. Data safety does not depend on these messages. */
+function dispatchMessage(
+  { lifecycle, log }: DaemonContext,
+  { live, slotTimes, hourStats, peerPoller }: Monitors,
+  from: number,
+  topic: string,
+  body: Uint8Array,
+): void {
+  try {
+    live.onOwnerMessage(from, topic, body);
+    lifecycle.etcd()?.onOwnerMessage(from, topic, body);
+    slotTimes.onOwnerMessage(from, topic, body);
+    hourStats.onOwnerMessage(from, topic, body);
+    peerPoller.onOwnerMessage(from, topic, body);
+  } catch (error) {
+    log('warn', 'bad-message', { from, topic, reason: String(error) });
+  }
+}

@@ -1,0 +1,60 @@
+/** Wires up the components that watch the data directory and handle its failures. */
+import { checkTablesInChild } from '@kvd/directory';
+import type { Replica } from '@kvd/replica';
+import { EXIT } from '../process/exit-codes.js';
+import { DirectoryMarkers } from '../storage/directory-markers.js';
+import { type DiskSpaceMonitor, freeBytes } from '../storage/disk-space.js';
+import { StorageGuard } from '../storage/storage-guard.js';
+import { TableScrubber } from '../storage/table-scrubber.js';
+import { systemClock } from '../time/clock.js';
+import type { DaemonContext, Later } from './context.js';
+
+export function createMarkers(
+  { options, directory, trace, lifecycle }: DaemonContext,
+  later: Later<{ readonly replica: Replica }>,
+): DirectoryMarkers {
+  return new DirectoryMarkers(directory.opened, {
+    dataDirectory: options.dataDirectory,
+    status: () => later().replica.status(),
+    isStopping: () => lifecycle.isStopping(),
+    trace,
+    giveUp: (reason, exitCode) => lifecycle.giveUp(reason, exitCode),
+  });
+}
+
+interface StorageGuardDependencies {
+  readonly replica: Replica;
+  readonly markers: DirectoryMarkers;
+  readonly diskSpace: DiskSpaceMonitor;
+}
+
+export function createStorageGuard(
+  { options, directory, log, lifecycle }: DaemonContext,
+  { replica, markers, diskSpace }: StorageGuardDependencies,
+): StorageGuard {
+  return new StorageGuard({
+    replica,
+    setReserve: (held) => directory.opened.setReserve(held),
+    condemnLog: (reason) => markers.condemnLog(reason),
+    freeBytes: () => freeBytes(options.dataDirectory),
+    lastBytes: () => diskSpace.lastBytes,
+    clock: systemClock,
+    log,
+    giveUp: (reason) => lifecycle.giveUp(reason, EXIT.storage),
+  });
+}
+
+/** Returns null for a witness, which keeps no state. */
+export function createTableScrubber(
+  { options, state, log }: DaemonContext,
+  markers: DirectoryMarkers,
+): TableScrubber | null {
+  if (state === null) return null;
+  return new TableScrubber({
+    check: (signal) => checkTablesInChild(options.dataDirectory, signal),
+    clock: systemClock,
+    random: Math.random,
+    log,
+    onDamage: (error) => markers.onStateDamage(error),
+  });
+}

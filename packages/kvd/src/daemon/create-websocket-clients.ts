@@ -1,0 +1,56 @@
+/** Wires the listener for WebSocket clients (/client, the native protocol) to the replica. */
+import type { Replica } from '@kvd/replica';
+import { ClientListener } from '@kvd/transport';
+import { tokenOf } from '../auth/identity.js';
+import type { UpgradeHandler } from '../http/http-server.js';
+import { SocketBytes } from '../metrics/socket-bytes.js';
+import { welcomeOf } from '../network/welcome.js';
+import type { AccessControl } from './create-access-control.js';
+import { type DaemonContext, seedPeersOf } from './context.js';
+import type { Monitors } from './create-monitors.js';
+
+export interface WebSocketClients {
+  readonly listener: ClientListener;
+  /** Their traffic, for the metrics. */
+  readonly bytes: SocketBytes;
+  /** Takes over the connection of a new client. */
+  readonly accept: UpgradeHandler;
+}
+
+interface WebSocketDependencies {
+  readonly replica: Replica;
+  readonly monitors: Monitors;
+  readonly access: AccessControl;
+}
+
+export function createWebSocketClients(
+  { directory, trace }: DaemonContext,
+  { replica, monitors: { requestMeter }, access: { auditLog } }: WebSocketDependencies,
+): WebSocketClients {
+  const listener = new ClientListener({
+    handler: {
+      onRequest: (sink, requestId, request) => {
+        auditLog?.onRequest(sink.token, sink.remoteAddress, request);
+        requestMeter.request(sink, requestId, request);
+      },
+      onWatch: (sink, watchId, request) => {
+        auditLog?.onWatch(sink.token, sink.remoteAddress, request);
+        replica.watch(sink, watchId, request);
+      },
+      onUnwatch: (sink, watchId) => replica.unwatch(sink, watchId),
+      onClosed: (sink) => {
+        requestMeter.forgetSink(sink);
+        replica.forgetWatches(sink);
+      },
+    },
+    welcome: () => welcomeOf(replica.status(), seedPeersOf(directory)),
+    tokenOf,
+    trace,
+  });
+  const bytes = new SocketBytes();
+  const accept: UpgradeHandler = (request, socket, head) => {
+    bytes.add(request.socket);
+    listener.handleUpgrade(request, socket, head);
+  };
+  return { listener, bytes, accept };
+}

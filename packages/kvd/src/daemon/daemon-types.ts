@@ -1,0 +1,43 @@
+/** The interface of a running daemon, and what the process that runs it provides. */
+import type { DiskWaitListener } from '@kvd/directory';
+import type { ReplicaStatus } from '@kvd/replica';
+import type { UpgradeHandler } from '../http/http-server.js';
+import type { Fields } from '../log/fields.js';
+import type { DaemonLog } from '../log/log.js';
+import type { HostPort } from '../options/addresses.js';
+import type { KvdOptions } from '../options/kvd-options.js';
+import type { ExitCode } from '../process/exit-codes.js';
+
+export interface DaemonPorts {
+  readonly log: DaemonLog;
+  /** The version of kvd, for /v1/status and the metrics. */
+  readonly version: string;
+  /** The directory of the local cluster, if kvctl runs this replica as part of one. Default: none. */
+  readonly localCluster?: string;
+  /** Whether the replica is embedded in a host program, which needs no port to reach it. Default: false. */
+  readonly isEmbedded?: boolean;
+  /** Called with the reason while startup is waiting for the disk. */
+  readonly onWait?: DiskWaitListener;
+}
+
+export interface Daemon {
+  /** The HOST:PORT advertised to peers and clients. */
+  readonly address: string;
+  /** The address that it is bound to. */
+  readonly listening: HostPort;
+  /** Resolves with the exit code once shutdown is complete, after stop() or after a fatal failure. */
+  readonly ended: Promise<ExitCode>;
+  /** Why the daemon is shutting down on its own, or an empty string. */
+  readonly failure: string;
+  /** Whether a restart would help without operator intervention. */
+  readonly startsAgain: boolean;
+  /** The options for a restart: the same ones, plus peers to join in case the replica must resync from scratch. */
+  readonly optionsOfNextStart: KvdOptions;
+  status(): ReplicaStatus;
+  /** The response of GET /v1/status. */
+  report(): Fields;
+  /** Serves a client that did not connect through the TCP port. */
+  readonly takeClient: UpgradeHandler;
+  /** Transfers leadership, flushes, and closes everything. May be called more than once. */
+  stop(): Promise<ExitCode>;
+}

@@ -1,0 +1,319 @@
+/**
+ * The lifecycle of a daemon: the order of its startup and of its shutdown. components.ts creates its parts. Several
+ * daemons can run in one process: nothing here is global, and nothing exits the process (main.ts does).
+ */
+import { join } from 'node:path';
+import { performance } from 'node:perf_hooks';
+import { ANY_TOKEN, OWN_TOKEN } from '@kvd/protocol';
+import type { ReplicaStatus, Trace } from '@kvd/replica';
+import { KvState } from '@kvd/state';
+import { DURABILITY } from '@kvd/storage';
+import { persistLogReaders } from '../archive/log-readers-file.js';
+import { watchAdminRecovery } from '../auth/admin-recovery.js';
+import type { EtcdListener } from '../etcd/etcd-listener.js';
+import { watchOpenFiles } from '../flow-control/open-files.js';
+import type { UpgradeHandler } from '../http/http-server.js';
+import { type DaemonInfo, statusJson } from '../http/routes/admin-routes.js';
+import { StartupListener } from '../http/startup-listener.js';
+import type { Fields } from '../log/fields.js';
+import { traceTo } from '../log/log.js';
+import { warnLoudly } from '../log/warn.js';
+import { bindPort } from '../network/bind-port.js';
+import { exposureOf, whyOpenToAll } from '../network/exposure.js';
+import { whyOnlyLocal } from '../network/loopback-only.js';
+import { isLoopback } from '../network/loopback.js';
+import { welcomeOf } from '../network/welcome.js';
+import { type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js';
+import type { KvdOptions } from '../options/kvd-options.js';
+import { badUsage, EXIT, type ExitCode } from '../process/exit-codes.js';
+import { collectGarbage } from '../process/gc-scheduler.js';
+import { type DataDirectory, openDataDirectory } from '../storage/data-directory.js';
+import { systemClock, type Timer } from '../time/clock.js';
+import { within } from '../time/timeout.js';
+import { Certificates } from '../tls/certificates.js';
+import { type Components, createComponents } from './components.js';
+import { type DaemonContext, type Lifecycle, seedPeersOf } from './context.js';
+import type { Daemon, DaemonPorts } from './daemon-types.js';
+import { openEtcdListener } from './create-etcd-listener.js';
+import { tlsStatusOf } from './create-metrics.js';
+
+/** The placeholder listen address of a replica that has no port. */
+const NOT_LISTENING: HostPort = { host: '127.0.0.1', port: 0 };
+
+/** Timeouts of the shutdown steps. */
+const LEADERSHIP_TRANSFER_MS = 2_000;
+const DRAIN_MS = 500;
+const CLOSE_CONNECTIONS_MS = 1_000;
+const CLOSE_STORES_MS = 1_500;
+
+/**
+ * Starts a daemon. Resolves once it accepts requests: the data directory is open and verified, and the port is bound.
+ * There need not be a quorum.
+ *
+ * @throws StartError with the exit code. Nothing is left open in that case.
+ */
+export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Promise<Daemon> {
+  const trace = traceTo(ports.log.logger);
+  const certificates = options.tls === null ? null : new Certificates(options.tls);
+  await certificates?.loadRevocations();
+  const startupListener = new StartupListener(options, certificates, trace, ports.onWait);
+  const opening = openDataDirectory(options, trace, certificates, startupListener);
+  await opening.catch(() => undefined);
+  await startupListener.close();
+  const directory = await opening;
+  const where = options.listen ?? (directory.address === NO_ADDRESS ? null : parseAddress(directory.address));
+  if (where === null && !ports.isEmbedded) {
+    await directory.opened.close();
+    const why = `${options.dataDirectory} belongs to a replica inside a program, which has no address yet`;
+    throw badUsage(`${why}: give --listen`);
+  }
+  const daemon = new RunningDaemon(options, ports, directory, trace, certificates);
+  await daemon.run(where);
+  return daemon;
+}
+
+class RunningDaemon implements Daemon {
+  readonly address: string;
+  readonly ended: Promise<ExitCode>;
+  readonly takeClient: UpgradeHandler;
+  listening: HostPort = { host: '', port: 0 };
+  failure = '';
+  startsAgain = false;
+  readonly #context: DaemonContext;
+  readonly #components: Components;
+  readonly #startedMs = performance.now();
+  /** Periodic background tasks, canceled at shutdown. */
+  readonly #periodicTasks: Timer[] = [];
+  /** Null if the etcd API is disabled or not yet started. */
+  #etcd: EtcdListener | null = null;
+  #lastLeader = 0;
+  #lastWelcome = '';
+  #stopping: Promise<ExitCode> | null = null;
+  #resolveEnded: (exitCode: ExitCode) => void = () => undefined;
+
+  constructor(
+    options: KvdOptions,
+    { version, localCluster = '' }: DaemonPorts,
+    directory: DataDirectory,
+    trace: Trace,
+    certificates: Certificates | null,
+  ) {
+    this.address = directory.address;
+    this.ended = new Promise((resolve) => {
+      this.#resolveEnded = resolve;
+    });
+    const { state } = directory.opened;
+    this.#context = {
+      options,
+      directory,
+      state: state instanceof KvState ? state : null,
+      certificates,
+      trace,
+      log: (level, event, fields) => trace.event(level, event, fields),
+      version,
+      localCluster,
+      lifecycle: this.#createLifecycle(),
+    };
+    this.#components = createComponents(this.#context);
+    const { clients, http, replica } = this.#components;
+    this.takeClient = clients.accept;
+    certificates?.begin(options.id, this.address, trace, (pems) => {
+      http.renewCertificates(pems);
+      this.#etcd?.renewCertificates(pems);
+    });
+    replica.start();
+    this.#onChange();
+  }
+
+  #createLifecycle(): Lifecycle {
+    return {
+      listening: () => this.listening,
+      etcd: () => this.#etcd,
+      info: () => this.#info(),
+      isStopping: () => this.#stopping !== null,
+      onChange: () => this.#onChange(),
+      giveUp: (reason, exitCode) => this.#giveUp(reason, exitCode),
+      yieldToCluster: (cluster) => {
+        // The callback runs after the replica has stopped, when nothing writes to the directory anymore.
+        this.#stopping ??= this.#stop(EXIT.removed, () => {
+          this.startsAgain = this.#components.markers.giveWay(cluster);
+        });
+      },
+      setShouldRestart: (shouldRestart) => {
+        this.startsAgain = shouldRestart;
+      },
+    };
+  }
+
+  readonly status = (): ReplicaStatus => this.#components.replica.status();
+
+  report(): Fields {
+    return statusJson(this.status(), this.#info());
+  }
+
+  get optionsOfNextStart(): KvdOptions {
+    const { options } = this.#context;
+    if (options.peers !== null || options.join !== null) return options;
+    const { id, members } = this.status();
+    return { ...options, join: members.filter((each) => each.id !== id).map(({ address }) => address) };
+  }
+
+  /**
+   * Binds the ports and starts the background work. `where` is null if the replica has no port.
+   * @throws StartError if the address cannot be bound
+   */
+  async run(where: HostPort | null): Promise<void> {
+    const { options, trace, log } = this.#context;
+    const { http, mesh, archive, monitors, access, replica, markers, tableScrubber } = this.#components;
+    try {
+      this.listening = where === null ? NOT_LISTENING : await bindPort(http, where, trace);
+      // Enable peer connections only after binding: if this machine is a clone of another and cannot bind the address,
+      // it must not vote in place of the original.
+      mesh.isCutOff = false;
+      if (options.etcd !== null)
+        this.#etcd = await openEtcdListener(options.etcd, this.#context, this.#components);
+    } catch (error) {
+      await this.#shutDown();
+      throw error;
+    }
+    const { dataDirectory } = options;
+    // These two must run before the log is first truncated.
+    this.#periodicTasks.push(
+      persistLogReaders(archive.readers, join(dataDirectory, 'log-readers'), systemClock),
+    );
+    await archive.spool.start();
+    monitors.ticker.start();
+    monitors.peerPoller.start();
+    this.#periodicTasks.push(
+      watchOpenFiles(systemClock, (fields) => log('warn', 'open-files-run-out', fields)),
+      collectGarbage(systemClock),
+      watchAdminRecovery(dataDirectory, access.requesters.of(OWN_TOKEN), trace),
+    );
+    access.connections.start((token) => replica.refusalOf(ANY_TOKEN, token)?.code !== 'KVD_UNAUTHENTICATED');
+    // A replica without a port is the only member, so it has no peers to wait for.
+    if (where === null) replica.campaign();
+    markers.scrub(() => tableScrubber?.hurry());
+    this.#logStartupWarnings();
+    if (where !== null) void this.#warnIfOnlyLocal(where);
+  }
+
+  #logStartupWarnings(): void {
+    const { options, log } = this.#context;
+    const exposure = this.#exposure();
+    if (exposure !== '') log('warn', 'exposed', { ...this.listening, reason: exposure });
+    const reason = whyOpenToAll(options.dataDirectory);
+    if (reason !== '') log('warn', 'directory-open', { reason });
+    if (DURABILITY.warning !== null) log('warn', 'sync-not-durable', { reason: DURABILITY.warning });
+  }
+
+  /** Warns when no other machine can reach this replica. */
+  async #warnIfOnlyLocal(requested: HostPort): Promise<void> {
+    const { directory, trace } = this.#context;
+    const { id } = this.status();
+    const others = seedPeersOf(directory).filter((peer) => peer.id !== id);
+    const reason = await whyOnlyLocal(requested, this.listening, others);
+    if (reason === null || this.#stopping !== null) return;
+    warnLoudly(trace, 'only-local', { reason }, `replica ${id}: ${reason}`);
+  }
+
+  /** Why unauthenticated clients can use one of the ports, or an empty string. */
+  #exposure(): string {
+    const needsToken = this.status().needsToken || this.#components.access.authorizer.isOn;
+    const tls = this.#context.certificates?.settings ?? null;
+    const bound = [this.listening, ...(this.#etcd === null ? [] : [this.#etcd.listening])];
+    return bound.map((where) => exposureOf(where, tls, needsToken)).find((reason) => reason !== '') ?? '';
+  }
+
+  #info(): DaemonInfo {
+    const { version, certificates } = this.#context;
+    const { mesh, archive, monitors, localRoutes, http } = this.#components;
+    const { diskSpace, peerPoller } = monitors;
+    return {
+      version,
+      uptimeMs: Math.round(performance.now() - this.#startedMs),
+      failure: this.failure,
+      stopping: this.#stopping !== null,
+      exposure: this.#exposure(),
+      roomLeftBytes: diskSpace.lastBytes,
+      twins: mesh.twinReports,
+      repairs: diskSpace.repairs,
+      logKeptFrom: archive.spool.first,
+      stateBytesOf: (id) => peerPoller.stateBytesOf(id),
+      clockOffsetMs: peerPoller.clockOffsetMs ?? 0,
+      isLocal: localRoutes !== null && isLoopback(this.listening.host),
+      tls: certificates === null ? null : tlsStatusOf(certificates, http),
+    };
+  }
+
+  /** Called when the leader, the members or the readiness have changed. */
+  #onChange(): void {
+    const { options, directory } = this.#context;
+    const { monitors, meters, metrics, access, clients } = this.#components;
+    monitors.live.onChange();
+    monitors.hourStats.onChange();
+    const welcome = welcomeOf(this.status(), seedPeersOf(directory));
+    if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
+      this.#lastLeader = welcome.leaderId;
+      const { leader, why } = meters.recorder.leadership;
+      metrics.leaderChanged(leader === options.id && !why.includes('handed over'));
+      // Deferred, because this is called from within the replica.
+      setImmediate(() => access.authorizer.learn());
+    }
+    const text = JSON.stringify(welcome);
+    if (text === this.#lastWelcome) return;
+    this.#lastWelcome = text;
+    clients.listener.broadcastWelcome();
+  }
+
+  stop(): Promise<ExitCode> {
+    this.#stopping ??= this.#stop(EXIT.clean);
+    return this.#stopping;
+  }
+
+  #giveUp(reason: string, exitCode: ExitCode): void {
+    this.failure = reason;
+    this.#context.log('error', 'giving-up', { reason, exitCode });
+    // Deferred, because this is called from within the replica.
+    setImmediate(() => {
+      this.#stopping ??= this.#stop(exitCode);
+    });
+  }
+
+  async #stop(exitCode: ExitCode, onReplicaStopped?: () => void): Promise<ExitCode> {
+    await this.#shutDown(onReplicaStopped);
+    this.#context.log('info', 'stopped', { exitCode });
+    this.#resolveEnded(exitCode);
+    return exitCode;
+  }
+
+  /**
+   * Closes all components, from the ports down to the disk, so that none serves requests on behalf of a closed one.
+   * `onReplicaStopped` is called once the replica has stopped responding.
+   */
+  async #shutDown(onReplicaStopped?: () => void): Promise<void> {
+    const { localRoutes, chaos, guard, tableScrubber, replica, monitors, archive } = this.#components;
+    const { access, clients, mesh, http, metrics } = this.#components;
+    localRoutes?.stop();
+    chaos.stop();
+    guard.stop();
+    tableScrubber?.stop();
+    this.#context.certificates?.stop();
+    for (const task of this.#periodicTasks) task.cancel();
+    // Do this before the replica stops, because it will soon reject all requests.
+    this.#etcd?.retire();
+    await within(LEADERSHIP_TRANSFER_MS, new Promise<void>((resolve) => replica.stop(resolve)));
+    onReplicaStopped?.();
+    monitors.live.stop();
+    monitors.peerPoller.stop();
+    await archive.spool.stop();
+    access.connections.stop();
+    monitors.ticker.stop();
+    access.requesters.close();
+    clients.listener.close();
+    mesh.close();
+    // WebSockets count as connections of the server until the other end has closed them.
+    await within(CLOSE_CONNECTIONS_MS, Promise.all([http.close(DRAIN_MS), this.#etcd?.close(DRAIN_MS)]));
+    await within(CLOSE_STORES_MS, this.#context.directory.opened.close());
+    metrics.close();
+  }
+}

@@ -1,0 +1,29 @@
+/** Starts a daemon whose data directory may still be locked briefly by another process. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { DirectoryError } from '@kvd/storage';
+import type { KvdOptions } from '../options/kvd-options.js';
+import type { StartError } from '../process/exit-codes.js';
+import { STOP_DEADLINE_MS } from '../process/process-setup.js';
+import type { Daemon, DaemonPorts } from './daemon-types.js';
+import { startDaemon } from './daemon.js';
+
+/** A replica that is shutting down may still hold the directory lock, and releases it within this time. */
+const LOCKED_MS_MAX = STOP_DEADLINE_MS + 1_200;
+/** The initial and the maximum backoff between attempts, each of which costs some CPU time. */
+const PAUSE_MS = 50;
+const PAUSE_MS_MAX = 500;
+
+/** @throws StartError, including when the directory stays locked */
+export async function startWhenUnlocked(options: KvdOptions, ports: DaemonPorts): Promise<Daemon> {
+  const deadlineMs = performance.now() + LOCKED_MS_MAX;
+  for (let pauseMs = PAUSE_MS; ; pauseMs = Math.min(pauseMs * 2, PAUSE_MS_MAX)) {
+    try {
+      return await startDaemon(options, ports);
+    } catch (error) {
+      const { cause } = error as StartError;
+      const isLocked = cause instanceof DirectoryError && cause.kind === 'locked';
+      if (!isLocked || performance.now() > deadlineMs) throw error;
+      await sleep(pauseMs);
+    }
+  }
+}

@@ -1,0 +1,114 @@
+/**
+ * Parses the options of an embedded replica. They are the options of the option table, in camelCase. Lists may be given
+ * as arrays, and `ID=HOST:PORT,…` as an object.
+ */
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { type DiskWaitOptions, waitUntilDiskResponds } from '@kvd/directory';
+import { nearest } from '@kvd/protocol';
+import { isUnspecified, NO_ADDRESS, parseAddress } from '../options/addresses.js';
+import { expandHome } from '../options/home-path.js';
+import type { KvdOptions } from '../options/kvd-options.js';
+import { OPTION_NAMES, OPTION_TABLE, type OptionName } from '../options/option-table.js';
+import { type OptionSource, readOptions } from '../options/options.js';
+import { badUsage, type StartError } from '../process/exit-codes.js';
+import type { GivenOptions } from './messages.js';
+
+const BY_CAMEL_CASE: ReadonlyMap<string, OptionName> = new Map(
+  OPTION_NAMES.map((name) => [inCamelCase(name), name]),
+);
+
+/**
+ * Parses the options, first waiting for the data directory's disk if necessary.
+ * @throws StartError that names the option as the host program spells it
+ */
+export async function readGivenOptions(
+  given: GivenOptions,
+  waitOptions: DiskWaitOptions = {},
+): Promise<KvdOptions> {
+  const options = new Map<string, unknown>();
+  for (const [camelCase, value] of Object.entries(given)) {
+    const name = BY_CAMEL_CASE.get(camelCase);
+    if (name === undefined) throw unknownOption(camelCase);
+    if (value !== undefined) options.set(name, toFlagValue(name, value));
+  }
+  const data = options.get('data');
+  if (typeof data === 'string') await waitUntilDiskResponds(expandHome(data), waitOptions);
+  addDerivedOptions(options);
+  const givenAs = (name: string): OptionSource | undefined =>
+    options.has(name) ? { value: options.get(name), where: 'given to startReplica' } : undefined;
+  return readOptions(givenAs);
+}
+
+/** Turns `--tls-cert` into `tlsCert` in a message. */
+export function flagsToCamelCase(message: string): string {
+  return message.replace(/--([a-z]+(?:-[a-z]+)*)/g, (flag, name: string) =>
+    Object.hasOwn(OPTION_TABLE, name) ? inCamelCase(name) : flag,
+  );
+}
+
+function inCamelCase(name: string): string {
+  return name.replace(/-([a-z])/g, (_, letter: string) => letter.toUpperCase());
+}
+
+function unknownOption(name: string): StartError {
+  const meant = nearest(inCamelCase(name), [...BY_CAMEL_CASE.keys(), 'log']);
+  const hint = meant === undefined ? '' : `; did you mean '${meant}'?`;
+  return badUsage(`startReplica has no option '${name}'${hint}`);
+}
+
+/** Converts a list to the string form that the command-line flag takes. */
+function toFlagValue(name: OptionName, value: unknown): unknown {
+  const { kind, allowed } = OPTION_TABLE[name];
+  if (kind !== 'text' || !allowed.startsWith('a list') || typeof value !== 'object' || value === null)
+    return value;
+  if (Array.isArray(value)) return value.join(',');
+  return Object.entries(value)
+    .map(([id, address]) => `${id}=${String(address)}`)
+    .join(',');
+}
+
+/**
+ * Adds derived options: the id from an existing data directory, and the advertised address from `listen`. Without
+ * `peers` and `join`, an empty directory bootstraps a single-replica cluster, which opens a port only if one was given.
+ */
+function addDerivedOptions(options: Map<string, unknown>): void {
+  const data = options.get('data');
+  if (data === undefined) throw badUsage(`--data is missing: ${OPTION_TABLE.data.allowed}`);
+  if (typeof data !== 'string') return;
+  const used = identityIn(expandHome(data));
+  const isAlone = !options.has('peers') && !options.has('join');
+  if (!options.has('id') && (used !== null || isAlone)) options.set('id', used?.replicaId ?? 1);
+  const [listen, advertise] = [options.get('listen'), options.get('advertise')];
+  if (!isAlone || !isTextOrAbsent(listen) || !isTextOrAbsent(advertise)) return;
+  const address = advertise ?? (listen === undefined || isWildcardAddress(listen) ? undefined : listen);
+  if (address !== undefined) options.set('advertise', address);
+  if (used !== null) return;
+  if (listen !== undefined && address === undefined)
+    throw badUsage(`--listen ${listen} is not an address that others can connect to: give --advertise too`);
+  options.set('peers', `${String(options.get('id'))}=${address ?? NO_ADDRESS}`);
+}
+
+/** Values of other types are reported later, by the option's parser. */
+function isTextOrAbsent(value: unknown): value is string | undefined {
+  return value === undefined || typeof value === 'string';
+}
+
+/** Whether the address means all interfaces. */
+function isWildcardAddress(listen: string): boolean {
+  try {
+    return isUnspecified(parseAddress(listen.replace(/:0$/, ':1')));
+  } catch {
+    // The option's parser reports the error.
+    return false;
+  }
+}
+
+/** Returns null if the directory is new or unreadable. The latter is reported when the directory is opened. */
+function identityIn(directory: string): { readonly replicaId?: number } | null {
+  try {
+    return JSON.parse(readFileSync(path.join(directory, 'identity.json'), 'utf8')) as { replicaId?: number };
+  } catch {
+    return null;
+  }
+}

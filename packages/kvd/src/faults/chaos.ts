@@ -1,0 +1,124 @@
+/**
+ * Fault injection for drills and demos. Every intervalMs, one of the replica's Paxos roles fails with probability
+ * failRate, and is rebuilt from disk after downMs. A role that is down does not fail again. Off by default (failRate
+ * 0). The replica itself drops and rebuilds its roles. No disk or network faults are injected here.
+ */
+import type { PaxosRole, Random, ReplicaApi } from '@kvd/replica';
+import type { Fields } from '../log/fields.js';
+import type { ChaosSettings } from '../options/kvd-options.js';
+import type { Clock, Timer } from '../time/clock.js';
+
+interface ChaosPorts {
+  readonly replica: Pick<ReplicaApi, 'killRole' | 'restoreRole' | 'campaign'>;
+  readonly random: Random;
+  readonly clock: Clock;
+  readonly log: (event: string, fields: Fields) => void;
+}
+
+/** A placeholder timer for a role that stays down until it is explicitly restored. */
+const UNTIL_RESTORED = { cancel: (): void => undefined };
+
+export class Chaos {
+  readonly #ports: ChaosPorts;
+  /** The roles that are down, with the timers that restore them. */
+  readonly #down = new Map<PaxosRole, Timer>();
+  #settings: ChaosSettings;
+  #next: Timer | null = null;
+  #stopped = false;
+  #kills = 0;
+
+  constructor(settings: ChaosSettings, ports: ChaosPorts) {
+    this.#settings = settings;
+    this.#ports = ports;
+    this.#schedule();
+  }
+
+  get settings(): ChaosSettings {
+    return this.#settings;
+  }
+
+  get down(): readonly PaxosRole[] {
+    return [...this.#down.keys()];
+  }
+
+  /** The number of failures so far. */
+  get kills(): number {
+    return this.#kills;
+  }
+
+  /** Changes the settings. Roles that are down are still restored at their scheduled times. */
+  configure(settings: ChaosSettings): void {
+    this.#settings = settings;
+    this.#ports.log('chaos-set', { ...settings });
+    this.#schedule();
+  }
+
+  /** Makes a role fail until restore(). */
+  kill(role: PaxosRole): void {
+    this.#down.get(role)?.cancel();
+    this.#down.set(role, UNTIL_RESTORED);
+    this.#drop(role, null);
+  }
+
+  restore(role: PaxosRole): void {
+    this.#down.get(role)?.cancel();
+    this.#down.delete(role);
+    this.#ports.log('chaos-restore', { role });
+    this.#ports.replica.restoreRole(role);
+  }
+
+  /** Makes this replica campaign for leadership now, skipping the probe (Raft: pre-vote). Two replicas then compete. */
+  campaign(): void {
+    this.#ports.replica.campaign();
+  }
+
+  /** Cancels all scheduled failures and restores, because the replica is about to stop. */
+  stop(): void {
+    this.#stopped = true;
+    this.#next?.cancel();
+    for (const timer of this.#down.values()) timer.cancel();
+    this.#down.clear();
+  }
+
+  #schedule(): void {
+    this.#next?.cancel();
+    this.#next = null;
+    if (this.#stopped || this.#settings.failRate === 0) return;
+    this.#next = this.#ports.clock.after(this.#settings.intervalMs, () => {
+      this.#maybeKillRole();
+      this.#schedule();
+    });
+  }
+
+  #maybeKillRole(): void {
+    const { random } = this.#ports;
+    if (random() >= this.#settings.failRate) return;
+    const up = this.#settings.roles.filter((role) => !this.#down.has(role));
+    const role = up[Math.floor(random() * up.length)];
+    if (role === undefined) return;
+    const { downMs } = this.#settings;
+    this.#drop(role, downMs);
+    this.#down.set(
+      role,
+      this.#ports.clock.after(downMs, () => this.restore(role)),
+    );
+  }
+
+  /** @param downMs how long the role stays down; null: until it is restored */
+  #drop(role: PaxosRole, downMs: number | null): void {
+    this.#kills += 1;
+    this.#ports.log('chaos-kill', { role, downMs });
+    this.#ports.replica.killRole(role);
+  }
+}
+
+/** A deterministic pseudorandom generator (mulberry32), for --chaos-seed. */
+export function seededRandom(seed: number): Random {
+  let state = seed >>> 0;
+  return () => {
+    state = (state + 0x6d2b79f5) >>> 0;
+    let mixed = Math.imul(state ^ (state >>> 15), state | 1);
+    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61);
+    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
+  };
+}

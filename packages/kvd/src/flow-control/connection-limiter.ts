@@ -1,0 +1,198 @@
+/**
+ * Connection limits and eviction. Tracks the open connections on all ports of a replica and their owners, and decides
+ * which one is evicted for a new one.
+ *
+ * Rule: a connection is protected from eviction once it has authenticated, up to a quota per token. When a port is
+ *   full, a connection beyond its token's quota is evicted, or else the oldest unauthenticated one. Unauthenticated
+ *   connections also have a low overall limit.
+ * Why the oldest: clients and replicas authenticate within a round trip or two, so an old unauthenticated connection is
+ *   the least likely to be theirs.
+ */
+import type { Socket } from 'node:net';
+import { NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
+import { CapacityLimiter } from './capacity-limiter.js';
+
+/**
+ * The fraction of a port's connections that one token may hold. The rest is the reserve of hasRoomFor() and headroom
+ * for new connections.
+ */
+const TOKEN_QUOTA_FRACTION = 0.85;
+/** With TLS, each connection takes about 20 KB. Above this number, those older than `AUTH_GRACE_MS` are evicted. */
+const UNAUTHENTICATED_MAX = 1_024;
+const AUTH_GRACE_MS = 1_000;
+const SWEEP_MS = 1_000;
+/** The connections of a revoked or expired token stay open this long, so that its clients receive the error. */
+const REVOKED_GRACE_MS = 5_000;
+
+class Port {
+  open = 0;
+
+  /** The connections beyond their token's quota. */
+  readonly surplus = new Set<Connection>();
+
+  constructor(readonly kept: CapacityLimiter) {}
+}
+
+interface Connection {
+  /** The socket as accepted. With TLS, several socket objects represent one connection. */
+  readonly socket: Socket;
+  readonly ends: string;
+  readonly port: Port;
+  readonly sinceMs: number;
+  /** Null while the connection is unauthenticated. */
+  owner: TokenId | null;
+  /** Releases the connection's share of the quota. Null if the connection is not protected from eviction. */
+  giveBack: (() => void) | null;
+  isOpen: boolean;
+}
+
+export class Connections {
+  readonly #max: number;
+  readonly #onEvicted: () => void;
+  readonly #unauthenticatedMax: number;
+  readonly #byEndpoints = new Map<string, Connection>();
+  readonly #bySocket = new WeakMap<Socket, Connection>();
+  readonly #ports = new Map<number, Port>();
+  /** Oldest first. */
+  readonly #unauthenticated = new Set<Connection>();
+  /** When each owner's token was last known here to be valid. */
+  #validMs: ReadonlyMap<TokenId, number> = new Map();
+  #timer: NodeJS.Timeout | null = null;
+
+  /**
+   * @param max the connection limit of each port
+   * @param onEvicted called for each evicted connection
+   */
+  constructor(
+    max: number,
+    onEvicted: () => void = () => undefined,
+    unauthenticatedMax = UNAUTHENTICATED_MAX,
+  ) {
+    this.#max = max;
+    this.#onEvicted = onEvicted;
+    this.#unauthenticatedMax = unauthenticatedMax;
+  }
+
+  /**
+   * The number of connections that each port should accept: slightly above the limit, since the excess is evicted
+   * immediately.
+   */
+  get acceptedMax(): number {
+    return this.#max + Math.ceil(this.#max / 32);
+  }
+
+  get strangers(): number {
+    return this.#unauthenticated.size;
+  }
+
+  /** Starts the periodic sweep, which closes a token's connections a few seconds after the token becomes invalid. */
+  start(isValid: (token: TokenId) => boolean): void {
+    this.#timer = setInterval(() => {
+      this.endRevoked(isValid, performance.now());
+      this.#evictUnauthenticated();
+    }, SWEEP_MS).unref();
+  }
+
+  stop(): void {
+    if (this.#timer !== null) clearInterval(this.#timer);
+  }
+
+  /** Registers an accepted connection. A server may report the same one more than once. */
+  add(socket: Socket): void {
+    const ends = endpointsOf(socket);
+    if (this.#byEndpoints.has(ends)) return;
+    const port = this.#portOf(socket.localPort ?? 0);
+    const sinceMs = performance.now();
+    const connection = { socket, ends, port, sinceMs, owner: null, giveBack: null, isOpen: true };
+    this.#byEndpoints.set(ends, connection);
+    this.#unauthenticated.add(connection);
+    port.open += 1;
+    socket.once('close', () => this.#forget(connection));
+    this.#evictUnauthenticated();
+    if (port.open > this.#max) this.#evictOne(port);
+  }
+
+  /**
+   * Marks a connection as authenticated, with a valid token or as a replica (OWN_TOKEN). When authentication is
+   * disabled, any message suffices.
+   */
+  know(socket: Socket, token: TokenId): void {
+    const connection = this.#bySocket.get(socket) ?? this.#byEndpoints.get(endpointsOf(socket));
+    if (connection === undefined || !connection.isOpen) return;
+    if (connection.giveBack !== null && connection.owner === token) return;
+    this.#bySocket.set(socket, connection);
+    this.#release(connection);
+    connection.owner = token;
+    const { port } = connection;
+    if (token === OWN_TOKEN || port.kept.hasRoom(token)) connection.giveBack = port.kept.take(token);
+    else port.surplus.add(connection);
+  }
+
+  /**
+   * The local state may not know a new token yet, so this closes only the connections of tokens that were valid before.
+   */
+  endRevoked(isValid: (token: TokenId) => boolean, nowMs: number): void {
+    const validMs = new Map<TokenId, number>();
+    for (const connection of this.#byEndpoints.values()) {
+      const { owner } = connection;
+      if (owner === null || owner === NO_TOKEN || owner === OWN_TOKEN) continue;
+      if (!validMs.has(owner)) {
+        const lastMs = isValid(owner) ? nowMs : this.#validMs.get(owner);
+        validMs.set(owner, lastMs ?? Number.POSITIVE_INFINITY);
+      }
+      if (nowMs - (validMs.get(owner) ?? nowMs) >= REVOKED_GRACE_MS) this.#end(connection);
+    }
+    this.#validMs = validMs;
+  }
+
+  #portOf(number: number): Port {
+    const port =
+      this.#ports.get(number) ?? new Port(new CapacityLimiter(Math.floor(this.#max * TOKEN_QUOTA_FRACTION)));
+    this.#ports.set(number, port);
+    return port;
+  }
+
+  #evictUnauthenticated(): void {
+    const hardMax = Math.floor(this.#max / 2);
+    const youngMs = performance.now() - AUTH_GRACE_MS;
+    for (const oldest of this.#unauthenticated) {
+      const count = this.#unauthenticated.size;
+      if (count <= hardMax && (count <= this.#unauthenticatedMax || oldest.sinceMs > youngMs)) return;
+      this.#end(oldest);
+      this.#onEvicted();
+    }
+  }
+
+  #evictOne(port: Port): void {
+    const [surplus] = port.surplus;
+    const ending = surplus ?? [...this.#unauthenticated].find((candidate) => candidate.port === port);
+    if (ending === undefined) return;
+    this.#end(ending);
+    this.#onEvicted();
+  }
+
+  #end(connection: Connection): void {
+    this.#forget(connection);
+    connection.socket.destroy();
+  }
+
+  #forget(connection: Connection): void {
+    if (!connection.isOpen) return;
+    connection.isOpen = false;
+    this.#release(connection);
+    connection.port.open -= 1;
+    this.#byEndpoints.delete(connection.ends);
+  }
+
+  /** Removes the connection from all quotas and eviction lists. */
+  #release(connection: Connection): void {
+    this.#unauthenticated.delete(connection);
+    connection.port.surplus.delete(connection);
+    connection.giveBack?.();
+    connection.giveBack = null;
+  }
+}
+
+function endpointsOf({ remoteAddress = '', remotePort = 0, localPort = 0 }: Socket): string {
+  return `${remoteAddress} ${remotePort} ${localPort}`;
+}

@@ -1,0 +1,42 @@
+/** The limits of the HTTP server on connections, requests and their duration. */
+
+export interface HttpLimits {
+  /** Open connections, WebSockets included. */
+  readonly connections: number;
+  /** Concurrent HTTP requests. Further ones get 429. */
+  readonly requests: number;
+  /**
+   * Pending requests on one connection, since clients may pipeline many before reading. Exceeding this closes the
+   * connection.
+   */
+  readonly unansweredOfOne: number;
+  /** Pending requests on all connections together. Exceeding this closes the connection that has the most. */
+  readonly unanswered: number;
+  /**
+   * Concurrent scans, searches, history reads and restores. Each holds a page of several MB until the client has read
+   * it. Further ones wait, and get 429 if the wait times out.
+   */
+  readonly listings: number;
+  readonly listingWaitMs: number;
+  /** The time limit from the first byte to the end of the headers. */
+  readonly headersMs: number;
+  /** The time limit from the first byte to the end of the body. */
+  readonly requestMs: number;
+  /** The idle timeout of a keep-alive connection. */
+  readonly idleMs: number;
+  /** How often headersMs and requestMs are checked. */
+  readonly checkMs: number;
+}
+
+export const DEFAULT_HTTP_LIMITS: HttpLimits = {
+  connections: 8_192,
+  requests: 1_024,
+  unansweredOfOne: 4_096,
+  unanswered: 10_000,
+  listings: 64,
+  listingWaitMs: 10_000,
+  headersMs: 10_000,
+  requestMs: 60_000,
+  idleMs: 75_000,
+  checkMs: 1_000,
+};

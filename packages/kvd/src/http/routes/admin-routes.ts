@@ -1,0 +1,168 @@
+/**
+ * Per-replica endpoints for operators and drills: status, health checks, metrics and fault injection (chaos). None of
+ * them goes through the log.
+ */
+import type { Repair } from '@kvd/directory';
+import type { ReplicaStatus } from '@kvd/replica';
+import type { DuplicateIncarnationReport } from '@kvd/transport';
+import * as v from 'valibot';
+import type { Chaos } from '../../faults/chaos.js';
+import type { Fields } from '../../log/fields.js';
+import { integerIn } from '../../options/integer-schema.js';
+import { CHAOS_MS_MAX, PAXOS_ROLES } from '../../options/option-table.js';
+import type { TlsStatus } from '../../tls/tls-settings.js';
+import { type Call, validateBody } from '../call.js';
+import { httpErrorResponse, type HttpResponse, jsonResponse, OK } from '../respond.js';
+
+/** The daemon's information about itself. */
+export interface DaemonInfo {
+  readonly version: string;
+  readonly uptimeMs: number;
+  /** Why the process should be restarted, or empty. */
+  readonly failure: string;
+  readonly stopping: boolean;
+  /** Why unauthenticated clients can use this replica, or an empty string. */
+  readonly exposure: string;
+  /**
+   * The free disk space in bytes, if the disk is so full that the replica has released its reserve. Otherwise null (the
+   * default).
+   */
+  readonly roomLeftBytes?: number | null;
+  /**
+   * Duplicate incarnations: replica ids under which two processes run on copies of one data directory. Default: none.
+   */
+  readonly twins?: readonly DuplicateIncarnationReport[];
+  /** Corruption that was found at startup and repaired from other replicas. Default: none. */
+  readonly repairs?: readonly Repair[];
+  /** The first slot in the archive spool, or Infinity (the default) if the spool is empty. */
+  readonly logKeptFrom?: number;
+  /** How far this replica's clock is ahead of the others. Default: 0. */
+  readonly clockOffsetMs?: number;
+  /** The size of another replica's state, or 0 if unknown. */
+  readonly stateBytesOf?: (id: number) => number;
+  /** Whether the console may inject faults into this cluster. Default: false. */
+  readonly isLocal?: boolean;
+  /** The replica's TLS status. Absent or null without TLS. */
+  readonly tls?: TlsStatus | null;
+}
+
+/** A smaller offset is ordinary clock drift. */
+const CLOCK_OFFSET_MS = 1_000;
+
+const CHAOS_SETTINGS = v.strictObject({
+  failRate: v.exactOptional(v.pipe(v.number(), v.minValue(0), v.maxValue(1))),
+  intervalMs: v.exactOptional(integerIn(10, CHAOS_MS_MAX)),
+  downMs: v.exactOptional(integerIn(1, CHAOS_MS_MAX)),
+  roles: v.exactOptional(
+    v.pipe(v.array(v.picklist(PAXOS_ROLES)), v.minLength(1), v.maxLength(PAXOS_ROLES.length)),
+  ),
+});
+
+/** `reachable` is for tools that query many replicas and add rows for those that do not respond. */
+export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
+  const {
+    version,
+    uptimeMs,
+    exposure,
+    isLocal = false,
+    tls = null,
+    roomLeftBytes = null,
+    twins = [],
+    repairs = [],
+    clockOffsetMs = 0,
+    logKeptFrom = Number.POSITIVE_INFINITY,
+    stateBytesOf = () => 0,
+  } = info;
+  const more = {
+    version,
+    uptimeMs,
+    exposure,
+    ...(roomLeftBytes !== null && { roomLeftBytes }),
+    ...(twins.length > 0 && { twins }),
+    ...(repairs.length > 0 && { repairs }),
+    ...(Number.isFinite(logKeptFrom) && { logKeptFrom }),
+    ...(Math.abs(clockOffsetMs) >= CLOCK_OFFSET_MS && { clockOffsetMs }),
+    ...(isLocal && { local: true }),
+    ...(tls !== null && { tls }),
+  };
+  const { copying, ...known } = status;
+  return {
+    ...known,
+    reachable: true,
+    ...more,
+    ...(copying && { copying: progressOf(copying, stateBytesOf) }),
+  };
+}
+
+/** The status for a non-admin token, which must not learn the keys or the author of another client's command. */
+export function withoutAdminDetails(status: ReplicaStatus): ReplicaStatus {
+  if (status.applyFailure === undefined) return status;
+  const { details: _details, ...applyFailure } = status.applyFailure;
+  return { ...status, applyFailure };
+}
+
+/** The progress of a state transfer from another replica. `ofBytes` and `leftMs` are estimates, or null if unknown. */
+function progressOf(
+  { from, bytes, ms }: NonNullable<ReplicaStatus['copying']>,
+  stateBytesOf: (id: number) => number,
+): Fields {
+  const total = stateBytesOf(from);
+  if (total === 0 || bytes === 0) return { from, bytes, ofBytes: null, leftMs: null };
+  const ofBytes = Math.max(total, bytes);
+  return { from, bytes, ofBytes, leftMs: Math.round(((ofBytes - bytes) / bytes) * ms) };
+}
+
+/**
+ * The status for clients without a token when authentication is enabled. With `mayJoin` it includes the members'
+ * addresses, which a joining replica needs.
+ */
+export function anonymousStatus(status: ReplicaStatus, mayJoin: boolean): HttpResponse {
+  const { id, role, ready, leader, clusterId, members } = status;
+  const cluster = mayJoin ? { clusterId, members } : {};
+  return jsonResponse(200, { id, role, ready, leader, ...cluster, reachable: true, needsToken: true });
+}
+
+export function anonymousMetrics({ id, ready }: ReplicaStatus): HttpResponse {
+  return metricsResponse(
+    `# HELP kvd_ready 1 when linearizable requests can be answered. Other metrics need a valid token.
+# TYPE kvd_ready gauge
+kvd_ready{replica="${id}"} ${ready ? 1 : 0}
+`,
+  );
+}
+
+export function metricsResponse(body: string): HttpResponse {
+  return { status: 200, headers: { 'Content-Type': 'text/plain; version=0.0.4; charset=utf-8' }, body };
+}
+
+/**
+ * The liveness check: the process responds and its disk has not failed permanently. Supervisors have no token, so the
+ * reason is withheld when authentication is enabled.
+ */
+export function livenessResponse({ needsToken }: ReplicaStatus, { failure }: DaemonInfo): HttpResponse {
+  if (failure !== '') return httpErrorResponse('KVD_STORAGE', needsToken ? 'not alive' : failure);
+  return OK;
+}
+
+/** The readiness check: linearizable requests can be served, here or by the leader, and the replica is caught up. */
+export function readinessResponse(status: ReplicaStatus, info: DaemonInfo): HttpResponse {
+  if (info.stopping) return httpErrorResponse('KVD_UNAVAILABLE', 'this replica is stopping');
+  const { catchingUp } = status;
+  if (status.ready && catchingUp === undefined) return OK;
+  if (status.needsToken) return httpErrorResponse('KVD_UNAVAILABLE', 'not ready');
+  if (status.ready) return httpErrorResponse('KVD_UNAVAILABLE', catchingUp ?? '');
+  const why =
+    status.leader === 0 ? 'no leader is known' : `the leader, replica ${status.leader}, does not answer`;
+  return httpErrorResponse('KVD_UNAVAILABLE', status.reason === '' ? why : status.reason);
+}
+
+export function chaosResponse(chaos: Chaos, status: ReplicaStatus): HttpResponse {
+  return jsonResponse(200, { ...chaos.settings, down: status.down });
+}
+
+/** PUT /v1/chaos. Omitted settings are left unchanged. */
+export async function setChaos(chaos: Chaos, call: Call): Promise<void> {
+  const hint = ` (the settings are ${Object.keys(CHAOS_SETTINGS.entries).join(', ')})`;
+  const settings = { ...chaos.settings, ...validateBody(CHAOS_SETTINGS, await call.json(), hint) };
+  chaos.configure({ ...settings, roles: [...new Set(settings.roles)] });
+}

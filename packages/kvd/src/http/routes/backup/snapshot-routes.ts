@@ -1,0 +1,133 @@
+/**
+ * GET /v1/snapshot streams a backup of the state (docs/BACKUP.md) from this replica's disk. It is read and sent in
+ * chunks, with backpressure, while the replica keeps serving. Later writes do not appear in it.
+ *
+ * By default it contains everything that was acknowledged before the request: the replica asks the leader how far the
+ * log is chosen, and waits until its on-disk state has reached that slot. It does not wait for a revision, because
+ * leases, sessions and stored responses have none. With ?consistency=stale it contains whatever this replica has, even
+ * without a quorum. With ?archive=true, the log can be replayed on top of it (log-routes.ts).
+ */
+import type { ServerResponse } from 'node:http';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { KvdError, type ScanRequest } from '@kvd/protocol';
+import { BackupWriter } from '@kvd/recovery';
+import type { ReplicaStatus } from '@kvd/replica';
+import { type KvState, PLAIN_SCAN, type StateSnapshot } from '@kvd/state';
+import { asPromise } from '@kvd/storage';
+import { messageOf } from '../../../log/error-message.js';
+import type { Requester } from '../../../requests/requester.js';
+import { type Call, expectResponse } from '../../call.js';
+import { drained } from '../../json-lines.js';
+import { COMMON_HEADERS } from '../../respond.js';
+import { LIST_MEMBERS } from '../member-routes.js';
+
+/** Each open snapshot keeps LevelDB from discarding older data, and takes time on the only thread. */
+const SNAPSHOTS_MAX = 2;
+/** The number of bytes that are checked and sent at once. This blocks all other work, so it is small. */
+const PART_BYTES = 128 * 1024;
+/** The state is flushed every 100 ms, or every second if only counters changed, so the wait is short. */
+const POLL_MS = 10;
+
+/** A read of negligible cost. It is rejected if the state may be corrupt. */
+export const MINIMAL_READ: ScanRequest = { ...PLAIN_SCAN, limit: 1, keysOnly: true };
+
+/** @throws KvdError KVD_UNAVAILABLE if this replica has no state */
+export function requireState<State>(state: State | null): State {
+  if (state === null) throw new KvdError('KVD_UNAVAILABLE', 'this replica is a witness and keeps no state');
+  return state;
+}
+
+export type BackupState = Pick<KvState, 'durableThrough' | 'openDurable'>;
+
+export interface SnapshotPorts {
+  /** Null when this replica keeps no state. */
+  readonly state: BackupState | null;
+  readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId'>;
+  /** The version of kvd. */
+  readonly version: string;
+  /** The wall-clock time, for display. */
+  readonly wallMs: () => number;
+}
+
+export class SnapshotStreams {
+  #open = 0;
+
+  constructor(private readonly ports: SnapshotPorts) {}
+
+  /**
+   * Streams a snapshot until it is complete or the client disconnects.
+   * @throws KvdError before anything is sent
+   */
+  async serve(call: Call, requester: Requester): Promise<void> {
+    const query = call.query('consistency', 'archive');
+    const consistency = query.consistency();
+    const forArchive = query.flag('archive');
+    const { response, timeoutMs } = call;
+    const state = requireState(this.ports.state);
+    if (this.#open >= SNAPSHOTS_MAX)
+      throw new KvdError('KVD_OVERLOADED', `more than ${SNAPSHOTS_MAX} snapshots at once`);
+    this.#open += 1;
+    response.once('close', () => {
+      this.#open -= 1;
+    });
+    if (consistency === 'linearizable') await this.#catchUp(state, timeoutMs, requester);
+    // Like every read, this is rejected while the state may be corrupt.
+    expectResponse(await requester.request({ ...MINIMAL_READ, timeoutMs }), 'page');
+    const backup = await this.#openBackup(state, forArchive);
+    try {
+      await sendBackup(response, backup);
+    } finally {
+      backup.close();
+    }
+  }
+
+  /**
+   * Waits until the on-disk state contains everything that has been acknowledged so far.
+   * @throws KvdError
+   */
+  async #catchUp(state: BackupState, timeoutMs: number, requester: Requester): Promise<void> {
+    const deadline = performance.now() + timeoutMs;
+    const { report } = expectResponse(
+      await requester.request({ type: 'members', timeoutMs, ...LIST_MEMBERS }),
+      'members',
+    );
+    while (state.durableThrough < report.chosenThrough) {
+      if (performance.now() > deadline) {
+        const message = `this replica is at slot ${state.durableThrough}, the cluster at ${report.chosenThrough}; ask another one, or for a stale snapshot`;
+        throw new KvdError('KVD_TIMEOUT', message);
+      }
+      await sleep(POLL_MS);
+    }
+  }
+
+  async #openBackup(state: BackupState, forArchive: boolean): Promise<BackupWriter> {
+    const { version, status, wallMs } = this.ports;
+    const { id: replicaId, clusterId } = status();
+    const snapshot = await asPromise<StateSnapshot>((done) => state.openDurable('present', done)).catch(
+      (error: unknown) => {
+        throw new KvdError('KVD_UNAVAILABLE', `the state cannot be read: ${messageOf(error)}`);
+      },
+    );
+    if (snapshot.configurations.length > 0)
+      return new BackupWriter(snapshot, { version, clusterId, replicaId, wallMs: wallMs() }, forArchive);
+    snapshot.close();
+    throw new KvdError('KVD_UNAVAILABLE', 'this replica knows no configuration yet');
+  }
+}
+
+async function sendBackup(response: ServerResponse, backup: BackupWriter): Promise<void> {
+  response.writeHead(200, {
+    ...COMMON_HEADERS,
+    'Content-Type': 'application/octet-stream',
+    'Kvd-Revision': String(backup.revision),
+    'Kvd-Content-Hash': backup.contentHash,
+  });
+  for (;;) {
+    const part = await asPromise<Buffer | null>((done) => backup.next(PART_BYTES, done));
+    if (response.destroyed) return;
+    if (part === null) break;
+    if (!response.write(part)) await drained(response);
+    if (response.destroyed) return;
+  }
+  response.end();
+}

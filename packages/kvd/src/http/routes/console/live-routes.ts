@@ -1,0 +1,82 @@
+/**
+ * GET /v1/live streams the replicas' activity as server-sent events until the client disconnects (LIVE.md). The events
+ * are for display only: a client that reads too slowly misses some, and receives the number that were dropped.
+ */
+import type { ServerResponse } from 'node:http';
+import { KvdError, type Refusal, type TokenId } from '@kvd/protocol';
+import type { LiveHub, LiveSink } from '../../../live/live-hub.js';
+import type { Call } from '../../call.js';
+import { EVENT_STREAM_HEADERS } from '../../respond.js';
+
+const STREAMS_MAX = 16;
+/** The most bytes buffered for one client. A replica emits at most a few hundred KB per second. */
+const BUFFERED_BYTES_MAX = 1024 * 1024;
+/** A client that has read nothing for this long is disconnected. */
+const STALLED_MS = 30_000;
+/** How often the token is checked again, since it may be revoked while the stream is open. */
+const REAUTHORIZE_MS = 5_000;
+
+export class LiveStreams {
+  constructor(
+    private readonly hub: LiveHub,
+    private readonly replicaId: number,
+    /** Returns why the token is no longer authorized to watch, or null if it is. */
+    private readonly refusalOf: (token: TokenId) => Refusal | null | Promise<Refusal | null>,
+  ) {}
+
+  /** Streams events until either side closes the stream. The caller has checked the permissions. */
+  serve({ response, token }: Call): void {
+    if (this.hub.watchers >= STREAMS_MAX)
+      throw new KvdError('KVD_OVERLOADED', `more than ${STREAMS_MAX} watch this replica at work`);
+    response.writeHead(200, EVENT_STREAM_HEADERS);
+    const stream = new LiveStream(response, this.replicaId);
+    const authTimer = setInterval(() => void this.#reauthorize(stream, token), REAUTHORIZE_MS);
+    response.once('close', () => {
+      clearInterval(authTimer);
+      this.hub.close(stream);
+    });
+    this.hub.open(stream);
+  }
+
+  async #reauthorize(stream: LiveStream, token: TokenId): Promise<void> {
+    const refusal = await this.refusalOf(token);
+    if (refusal !== null) stream.end(refusal.code, refusal.message);
+  }
+}
+
+class LiveStream implements LiveSink {
+  #missed = 0;
+  #fullSinceMs: number | null = null;
+
+  constructor(
+    private readonly response: ServerResponse,
+    private readonly replicaId: number,
+  ) {}
+
+  tell(event: string, json: string): void {
+    const { destroyed, writableEnded, writableLength } = this.response;
+    if (destroyed || writableEnded) return;
+    if (writableLength > BUFFERED_BYTES_MAX) {
+      this.#missed += 1;
+      this.#fullSinceMs ??= performance.now();
+      if (performance.now() - this.#fullSinceMs > STALLED_MS) this.response.destroy();
+      return;
+    }
+    this.#fullSinceMs = null;
+    if (this.#missed > 0) {
+      const lost = { replica: this.replicaId, count: this.#missed };
+      this.#missed = 0;
+      this.#write('lost', JSON.stringify(lost));
+    }
+    this.#write(event, json);
+  }
+
+  end(code: string, message: string): void {
+    if (this.response.destroyed || this.response.writableEnded) return;
+    this.response.end(`event: ended\ndata: ${JSON.stringify({ code, message })}\n\n`);
+  }
+
+  #write(event: string, json: string): void {
+    this.response.write(`event: ${event}\ndata: ${json}\n\n`);
+  }
+}

@@ -1,0 +1,146 @@
+/**
+ * Serves /v1/journals. POST /v1/journals/NAME appends an entry. GET /v1/journals/NAME returns entries as JSON lines,
+ * and with `follow` streams new ones as they are appended. GET /v1/journals lists all journals.
+ */
+import {
+  checkJournalName,
+  JOURNAL_END,
+  journalDigits,
+  journalEntryJson,
+  journalIndex,
+  type JournalPage,
+  journalPrefix,
+  type JournalRequest,
+  type JournalsPage,
+  readJournalOn,
+  VALUE_BYTES_MAX,
+} from '@kvd/protocol';
+import type { Call } from '../call.js';
+import { type Lines, sendJsonLines } from '../json-lines.js';
+import { readMutation } from '../mutations.js';
+import { bad, percentDecode } from '../query.js';
+import { type HttpResponse, jsonResponse } from '../respond.js';
+import type { WatchStreams } from './kv/watch-routes.js';
+
+const PAGE_ENTRIES = 512;
+/** The timeout of a page read for a client that follows the journal. */
+const FOLLOW_TIMEOUT_MS = 60_000;
+
+interface JournalReadParams {
+  readonly request: JournalRequest;
+  readonly limit: number;
+  readonly follow: boolean;
+  readonly details: boolean;
+}
+
+/** POST /v1/journals/NAME: the body is the entry. */
+export async function appendEntry(call: Call): Promise<HttpResponse> {
+  const journal = nameOf(call.rawKey);
+  const mutate = readMutation(call);
+  const value = await call.body(VALUE_BYTES_MAX);
+  const success = [{ type: 'append', journal, value }] as const;
+  return mutate({ type: 'txn', compares: [], success, failure: [] }, (result) => {
+    const [first] = result.type === 'txn' ? result.results : [];
+    if (first?.type !== 'appended') throw new Error(`an append was answered with "${first?.type}"`);
+    return jsonResponse(200, { index: first.index });
+  });
+}
+
+/** GET /v1/journals/NAME[?from=N][&follow][&limit=N][&details]. */
+export async function readEntries(call: Call, watches: WatchStreams): Promise<void> {
+  const journal = nameOf(call.rawKey);
+  const query = call.query('from', 'follow', 'limit', 'details', 'consistency');
+  const limit = query.limit();
+  const request: JournalRequest = {
+    type: 'journal',
+    timeoutMs: call.timeoutMs,
+    consistency: query.consistency(),
+    journal,
+    from: query.wholeNumber('from') ?? 0,
+    limit: Math.min(limit || PAGE_ENTRIES, PAGE_ENTRIES),
+  };
+  const params = { request, limit, follow: query.flag('follow'), details: query.flag('details') };
+  // HTTP/1.0 does not support streaming responses.
+  if (params.follow && (call.request.method === 'HEAD' || call.request.httpVersionMinor === 0))
+    throw bad('follow needs GET and HTTP/1.1');
+  if (params.follow) watches.enter(call);
+  const first = await call.read('journal', request, call.request.socket);
+  const lines: Lines = () => linesOf(pagesOf(watches, call, params, first), params, first.last);
+  await sendJsonLines(call, first.revision, lines, { 'X-Accel-Buffering': 'no' });
+}
+
+/** Works like the client's readJournal(). read-journal.ts explains why no entry is missed or duplicated. */
+async function* pagesOf(
+  watches: WatchStreams,
+  call: Call,
+  { request, follow }: JournalReadParams,
+  first: JournalPage,
+): AsyncGenerator<JournalPage, void, undefined> {
+  const { response } = call;
+  const { socket } = call.request;
+  const prefix = journalPrefix(request.journal);
+  let page = first;
+  let from = request.from;
+  let appendedIndex: number | null = null;
+  for (;;) {
+    from = (page.entries.at(-1)?.index ?? from - 1) + 1;
+    yield page;
+    if (!page.more) {
+      if (!follow) return;
+      from = Math.max(from, page.last + 1);
+      // Send the headers now, so that a waiting client knows that its request was accepted.
+      response.flushHeaders();
+      const range = {
+        from: Buffer.from(prefix + journalDigits(from)),
+        to: Buffer.from(prefix + JOURNAL_END),
+      };
+      const watched = { ...range, fromRevision: page.revision + 1, previous: false };
+      const [event] = await watches.change(call, watched);
+      appendedIndex =
+        event?.type === 'put' ? journalIndex(prefix, Buffer.from(event.entry.key).toString()) : null;
+      if (response.destroyed) return;
+    }
+    const how = follow ? ({ timeoutMs: FOLLOW_TIMEOUT_MS, consistency: 'stale' } as const) : {};
+    const read = (first: number): Promise<JournalPage> =>
+      call.read('journal', { ...request, ...how, from: first }, socket);
+    page = await readJournalOn(read, from, appendedIndex);
+  }
+}
+
+/** Without `follow`, entries appended after the first page was read are omitted, or the response might never end. */
+async function* linesOf(
+  pages: AsyncIterable<JournalPage>,
+  { limit, follow, details }: JournalReadParams,
+  last: number,
+): AsyncGenerator<Iterable<object>> {
+  let left = limit === 0 ? Number.POSITIVE_INFINITY : limit;
+  for await (const { entries } of pages) {
+    const wanted = entries.filter(({ index }) => follow || index <= last).slice(0, left);
+    left -= wanted.length;
+    yield wanted.map((entry) => journalEntryJson(entry, details));
+    if (left === 0 || wanted.length < entries.length) return;
+  }
+}
+
+/** GET /v1/journals: one line per journal. */
+export async function listJournals(call: Call): Promise<void> {
+  const consistency = call.query('consistency').consistency();
+  const read = (after: string): Promise<JournalsPage> =>
+    call.read('journals', { type: 'journals', consistency, after });
+  const first = await read('');
+  await sendJsonLines(call, first.revision, async function* lines() {
+    for (let page = first; ; ) {
+      yield page.journals;
+      const last = page.journals.at(-1);
+      if (!page.more || last === undefined) return;
+      page = await read(last.name);
+    }
+  });
+}
+
+/** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
+function nameOf(rawName: string): string {
+  const name = percentDecode(rawName).toString();
+  checkJournalName(name);
+  return name;
+}

@@ -1,0 +1,115 @@
+/**
+ * GET /v1/folders lists keys as if they were paths: the keys directly in a folder, and one line per subfolder. The
+ * contents of subfolders are skipped, so the cost does not depend on how many keys they hold.
+ */
+import { isUtf8 } from 'node:buffer';
+import { bytesField, type Entry, entryJson, prefixEnd, type ScanPage, type ScanRequest } from '@kvd/protocol';
+import { asBuffer } from '@kvd/storage';
+import type { Call } from '../../call.js';
+import { sendJsonLines } from '../../json-lines.js';
+import { bad } from '../../query.js';
+import { scanOf, rangeParamsOf, readNextPage } from './scan-routes.js';
+
+/**
+ * Adaptive page size. After a large subfolder, only a few keys are read next, since they may all be in another
+ * subfolder. If a page yielded more than one line, the next page is larger: a request costs as much as reading a
+ * hundred keys.
+ */
+const PAGE_MIN = 128;
+const PAGE_MAX = 1024;
+/** The number of lines that are sent together. */
+const CHUNK_LINES = 256;
+
+interface FolderListingParams {
+  readonly scan: ScanRequest;
+  /** The offset in a key at which the names in the folder begin. */
+  readonly start: number;
+  readonly delimiter: Buffer;
+  /** The maximum number of lines. */
+  readonly limit: number;
+}
+
+export async function folders(call: Call): Promise<void> {
+  const query = call.query(
+    'prefix',
+    'delimiter',
+    'details',
+    'from',
+    'to',
+    'limit',
+    'revision',
+    'consistency',
+  );
+  const delimiter = query.bytes('delimiter') ?? Buffer.from('/');
+  if (delimiter.length === 0) throw bad('the delimiter is empty');
+  const scan = scanOf(call, { ...rangeParamsOf(query), limit: PAGE_MIN, keysOnly: !query.flag('details') });
+  const limit = query.limit() || Number.POSITIVE_INFINITY;
+  const params = { scan, start: query.bytes('prefix')?.length ?? 0, delimiter, limit };
+  const page = await call.read('page', scan);
+  await sendJsonLines(call, page.revision, () => folderLines(call, params, page));
+}
+
+/**
+ * Yields the contents of the folder. If the limit cuts the listing short, the last line has the key to continue from.
+ */
+async function* folderLines(
+  call: Call,
+  { scan, start, delimiter, limit }: FolderListingParams,
+  firstPage: ScanPage,
+): AsyncGenerator<Iterable<object>> {
+  let page = firstPage;
+  let left = limit;
+  let size = scan.limit;
+  /** The first key after the last folder. */
+  let after: Uint8Array = new Uint8Array(0);
+  let lines: object[] = [];
+  for (;;) {
+    let found = 0;
+    let hasFolder = false;
+    for (const entry of page.entries) {
+      if (Buffer.compare(entry.key, after) < 0) continue;
+      if (left === 0) {
+        yield [...lines, { more: true, ...bytesField('next', entry.key) }];
+        return;
+      }
+      left -= 1;
+      found += 1;
+      const folder = folderOf(entry, start, delimiter);
+      if (folder === null)
+        lines.push({ ...entryJson(entry, true), ...(!scan.keysOnly && detailsOf(entry.value)) });
+      else {
+        lines.push(bytesField('folder', folder));
+        after = prefixEnd(folder);
+        hasFolder = true;
+        if (isBeyond(after, scan)) break;
+      }
+    }
+    const isLast = page.next === null || (hasFolder && isBeyond(after, scan));
+    if (isLast || lines.length >= CHUNK_LINES) {
+      yield lines;
+      lines = [];
+    }
+    if (page.next === null || isLast) return;
+    size = found > 1 ? Math.min(size * 2, PAGE_MAX) : PAGE_MIN;
+    const from = Buffer.compare(page.next, after) < 0 ? after : page.next;
+    page = await readNextPage(call, { ...scan, from, limit: size, revision: page.revision });
+  }
+}
+
+/** @param after the first key after a folder; empty if there is none, as after a prefix of 0xff bytes */
+function isBeyond(after: Uint8Array, { to }: ScanRequest): boolean {
+  return after.length === 0 || (to.length > 0 && Buffer.compare(after, to) >= 0);
+}
+
+/** Returns the subfolder that contains the key, including its delimiter, or null if the key is in none. */
+function folderOf({ key }: Entry, start: number, delimiter: Buffer): Uint8Array | null {
+  const at = asBuffer(key).indexOf(delimiter, start);
+  return at < 0 ? null : key.subarray(0, at + delimiter.length);
+}
+
+/** The size of a value, and a guess at its format. */
+function detailsOf(value: Uint8Array): object {
+  const isText = isUtf8(value) && !value.includes(0);
+  const isJson = /^\s*(\{\s*["}]|\[)/.test(asBuffer(value).toString('utf8', 0, 64));
+  return { valueBytes: value.length, kind: !isText ? 'bytes' : isJson ? 'json' : 'text' };
+}

@@ -1,0 +1,116 @@
+/**
+ * GET /v1/history returns the changes to the keys of a range, with their author and reason, as JSON lines in revision
+ * order or newest first. POST /v1/compact controls how much history the cluster retains.
+ */
+import {
+  type HistoryBackRequest,
+  type HistoryPage,
+  type HistoryRequest,
+  type Revision,
+  type RevisionEvents,
+  revisionJson,
+} from '@kvd/protocol';
+import { compacted } from '@kvd/state';
+import type { Call } from '../../call.js';
+import { sendJsonLines } from '../../json-lines.js';
+import { readMutation, sendIdempotent } from '../../mutations.js';
+import type { HttpResponse } from '../../respond.js';
+
+interface HistorySelection {
+  readonly request: HistoryRequest | HistoryBackRequest;
+  /** The requested range of revisions. */
+  readonly oldest: Revision;
+  readonly newest: Revision;
+}
+
+export async function history(call: Call): Promise<void> {
+  const query = call.query(
+    'key',
+    'prefix',
+    'from',
+    'to',
+    'from_revision',
+    'to_revision',
+    'limit',
+    'reverse',
+    'consistency',
+  );
+  const oldest = query.wholeNumber('from_revision') ?? 0;
+  const newest = query.wholeNumber('to_revision', 1, Number.MAX_SAFE_INTEGER - 1);
+  const common = {
+    timeoutMs: call.timeoutMs,
+    consistency: query.consistency(),
+    ...query.keyOrRange(),
+    limit: query.limit(),
+  };
+  const request: HistorySelection['request'] = query.flag('reverse')
+    ? {
+        ...common,
+        type: 'history-back',
+        before: { revision: newest === undefined ? 0 : newest + 1, index: 0 },
+      }
+    : { ...common, type: 'history', start: { revision: oldest, index: 0 } };
+  const page = await call.read('history', request);
+  const { revision, compactRevision } = page;
+  if (oldest > 0 && oldest <= compactRevision) throw compacted(oldest, compactRevision + 1);
+  const selection = { request, oldest, newest: newest ?? Number.POSITIVE_INFINITY };
+  await sendJsonLines(call, revision, () => linesOf(call, selection, page), {
+    'Kvd-Compact-Revision': String(compactRevision),
+  });
+}
+
+/**
+ * A revision with many events may span several pages. It is then sent as several lines with the same revision number,
+ * because merging them could use unbounded memory. It counts once against the limit and is always sent completely.
+ */
+async function* linesOf(
+  call: Call,
+  { request, oldest, newest }: HistorySelection,
+  firstPage: HistoryPage,
+): AsyncGenerator<Iterable<object>> {
+  let page = firstPage;
+  let left = request.limit === 0 ? Number.POSITIVE_INFINITY : request.limit;
+  let last = 0;
+  for (;;) {
+    const lines: RevisionEvents[] = [];
+    for (const line of page.revisions) {
+      if (line.revision < oldest || line.revision > newest) break;
+      if (line.revision !== last) {
+        if (left === 0) break;
+        left -= 1;
+        last = line.revision;
+      }
+      lines.push(line);
+    }
+    yield lines.map(revisionJson);
+    const { next } = page;
+    if (next === null) return;
+    const isSplit = next.index > 0 && next.revision === last;
+    const isBeyond =
+      request.type === 'history' ? next.revision > newest : next.revision <= oldest && next.index === 0;
+    if ((left === 0 && !isSplit) || isBeyond) return;
+    const limit = request.limit === 0 ? 0 : left + 1;
+    const nextRequest =
+      request.type === 'history' ? { ...request, start: next } : { ...request, before: next };
+    page = await call.read('history', { ...nextRequest, limit });
+  }
+}
+
+/**
+ * With {"revision":N}, compacts the history up to that revision now. With {"keepRevisions":N,"keepMs":M}, sets the
+ * retention policy.
+ */
+export async function postCompact(call: Call): Promise<HttpResponse> {
+  const mutate = readMutation(call);
+  const known = 'revision, or keepRevisions and keepMs';
+  const fields = await call.fields();
+  if (!fields.has('keepRevisions') && !fields.has('keepMs')) {
+    const revision = fields.wholeNumber('revision');
+    fields.end(known);
+    return sendIdempotent(call, { type: 'compact', revision });
+  }
+  const bound = (name: string): number => (fields.has(name) ? fields.wholeNumber(name) : 0);
+  const retention = { keepRevisions: bound('keepRevisions'), keepMs: bound('keepMs') };
+  fields.end(known);
+  return mutate({ type: 'set-retention', ...retention });
+}

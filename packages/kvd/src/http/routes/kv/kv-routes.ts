@@ -1,0 +1,158 @@
+/** Serves /v1/kv: reads and writes of single keys, conditional or not, and the deletion of a prefix. */
+import {
+  type Compare,
+  type Entry,
+  ERRORS,
+  KEY_BYTES_MAX,
+  KvdError,
+  prefixEnd,
+  resultJson,
+  type Revision,
+  type TxnOperation,
+  VALUE_BYTES_MAX,
+} from '@kvd/protocol';
+import { type Call, expectResponse } from '../../call.js';
+import { type Mutation, readMutation, type Success } from '../../mutations.js';
+import { bad, idempotencyKeyOf, percentDecode, type Query } from '../../query.js';
+import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
+import { scanOf } from './scan-routes.js';
+
+function decodeKey(rawKey: string): Uint8Array {
+  const key = percentDecode(rawKey);
+  if (key.length === 0) {
+    throw bad('the key is empty; for the keys "." and ".." use /v1/kv?key=..');
+  }
+  if (key.length > KEY_BYTES_MAX) {
+    throw new KvdError(
+      'KVD_TOO_LARGE',
+      `the key has ${key.length} bytes; at most ${KEY_BYTES_MAX} are possible`,
+    );
+  }
+  return key;
+}
+
+/** PUT /v1/kv/KEY, or /v1/kv?key=KEY: [?lease=ID | ?keep_lease][&if_absent | &if_revision=N]. */
+export async function putKey(call: Call): Promise<HttpResponse> {
+  const key = decodeKey(call.rawKey);
+  const query = call.query('lease', 'keep_lease', 'if_absent', 'if_revision');
+  const condition = readCondition(query);
+  const lease = query.lease();
+  const keepLease = query.flag('keep_lease');
+  if (keepLease && lease !== 0) throw bad('lease and keep_lease exclude each other');
+  const mutate = readMutation(call);
+  const value = await call.body(VALUE_BYTES_MAX);
+  if (condition === null && lease === 0 && !keepLease) return mutate({ type: 'put', key, value });
+  const put = { type: 'put', key, value, lease, ...(keepLease && { keepLease }) } as const;
+  const command = conditional(key, condition, put);
+  return mutate(command, (result) =>
+    conditionalResponse(result, condition, ({ revision }) => ({ revision })),
+  );
+}
+
+/** DELETE /v1/kv/KEY[?if_revision=N]. */
+export async function deleteKey(call: Call): Promise<HttpResponse> {
+  const key = decodeKey(call.rawKey);
+  const condition = readCondition(call.query('if_revision'));
+  const mutate = readMutation(call);
+  if (condition === null) return mutate({ type: 'delete', key });
+  const command = conditional(key, condition, { type: 'delete', key });
+  return mutate(command, (result) =>
+    conditionalResponse(result, condition, ({ revision, results: [first] }) => ({
+      revision,
+      deleted: first?.type === 'deleted' ? first.deleted : 0,
+    })),
+  );
+}
+
+/**
+ * DELETE /v1/kv?prefix=P[&limit=N]. With a limit, only the first N keys are deleted, and `more` indicates whether
+ * others remain.
+ */
+export async function deletePrefix(call: Call): Promise<HttpResponse> {
+  const query = call.query('prefix', 'limit');
+  const from = query.bytes('prefix');
+  if (from === undefined || from.length === 0) {
+    throw bad('DELETE /v1/kv needs a prefix of at least one byte');
+  }
+  const limit = query.limit();
+  const to = prefixEnd(from);
+  const mutate = readMutation(call);
+  if (limit === 0) {
+    const answer = await mutate({ type: 'delete-range', from, to });
+    return answer.status === ERRORS.KVD_TOO_LARGE.httpStatus
+      ? httpErrorResponse('KVD_TOO_LARGE', TOO_MANY_KEYS)
+      : answer;
+  }
+  if (idempotencyKeyOf(call.request) !== undefined) {
+    // A retry would delete the next batch of keys.
+    throw bad('a DELETE with a limit takes no Idempotency-Key: send it again until "more" is false');
+  }
+  const { next } = await call.read(
+    'page',
+    scanOf(call, { from, to, limit, keysOnly: true, countOnly: true }),
+  );
+  return mutate({ type: 'delete-range', from, to: next ?? to }, (result) => {
+    const { revision, deleted } = result as Extract<Success, { type: 'deleted' }>;
+    return jsonResponse(200, { revision, deleted, more: next !== null });
+  });
+}
+
+const TOO_MANY_KEYS =
+  'more than 100,000 keys or 64 MiB have this prefix, and nothing was deleted. &limit=10000 deletes the first 10,000 ' +
+  'of them; repeat it until the answer says "more":false';
+
+export async function getKey(call: Call): Promise<HttpResponse> {
+  const key = decodeKey(call.rawKey);
+  const query = call.query('consistency', 'revision');
+  const consistency = query.consistency();
+  const revision = query.revision();
+  const request = { type: 'get', timeoutMs: call.timeoutMs, consistency, key, revision } as const;
+  const { entry } = expectResponse(
+    await call.requester.request(request, undefined, call.request.socket),
+    'entry',
+  );
+  if (entry !== null) return entryResponse(entry);
+  return httpErrorResponse('KVD_NOT_FOUND', `there ${revision === 0 ? 'is' : 'was'} no such key`);
+}
+
+function entryResponse(entry: Entry): HttpResponse {
+  const lease: Record<string, string> = entry.lease === 0 ? {} : { 'Kvd-Lease': String(entry.lease) };
+  return {
+    status: 200,
+    headers: {
+      'Content-Type': 'application/octet-stream',
+      'Kvd-Create-Revision': String(entry.createRevision),
+      'Kvd-Mod-Revision': String(entry.modRevision),
+      'Kvd-Version': String(entry.version),
+      ...lease,
+    },
+    body: entry.value,
+  };
+}
+
+/** Returns the mod revision that the key must have, 0 if it must be absent, or null if there is no condition. */
+function readCondition(query: Query): Revision | null {
+  const revision = query.wholeNumber('if_revision', 0);
+  if (!query.flag('if_absent')) return revision ?? null;
+  if (revision !== undefined) {
+    throw bad('if_absent and if_revision exclude each other');
+  }
+  return 0;
+}
+
+function conditional(key: Uint8Array, condition: Revision | null, operation: TxnOperation): Mutation {
+  const compares: Compare[] =
+    condition === null ? [] : [{ key, target: 'mod-revision', comparison: '=', number: condition }];
+  return { type: 'txn', compares, success: [operation], failure: [] };
+}
+
+function conditionalResponse(
+  result: Success,
+  condition: Revision | null,
+  toJson: (txn: Extract<Success, { type: 'txn' }>) => object,
+): HttpResponse {
+  if (result.type !== 'txn') return jsonResponse(200, resultJson(result));
+  if (result.succeeded) return jsonResponse(200, toJson(result));
+  const why = condition === 0 ? 'the key exists' : `the key was not last changed by revision ${condition}`;
+  return httpErrorResponse('KVD_CONDITION_FALSE', why);
+}

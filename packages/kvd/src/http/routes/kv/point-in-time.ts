@@ -1,0 +1,48 @@
+/**
+ * Point-in-time reads may give a time instead of a revision: `at` instead of `revision`, and `from_time` and `to_time`
+ * for the history. The `Kvd-Time` response header has the time of the change that was found.
+ */
+import { parseTime, type Revision } from '@kvd/protocol';
+import type { Call } from '../../call.js';
+import { bad, percentDecode } from '../../query.js';
+
+const PARAMETER = /^(at|from_time|to_time)=(.*)$/;
+const REVISION_OF: Readonly<Record<string, string>> = { from_time: 'from_revision', to_time: 'to_revision' };
+
+/**
+ * Replaces the times in the query with revisions.
+ * @throws KvdError as revisionAt()
+ */
+export async function findRevisions(call: Call): Promise<void> {
+  if (!/(^|&)(at|from_time|to_time)=/.test(call.rawQuery)) return;
+  const parts: string[] = [];
+  for (const part of call.rawQuery.split('&')) {
+    const [, name, time = ''] = PARAMETER.exec(part) ?? [];
+    if (name === undefined) parts.push(part);
+    else {
+      const text = percentDecode(time).toString();
+      // The first revision at or after a time is the successor of the last one before that time.
+      const isFrom = name === 'from_time';
+      const revision = await revisionAt(call, text, isFrom);
+      parts.push(`${REVISION_OF[name] ?? 'revision'}=${revision + (isFrom ? 1 : 0)}`);
+    }
+  }
+  call.rawQuery = parts.join('&');
+}
+
+/**
+ * Returns the last revision at or before a time, or with `isBefore` the last one strictly before it.
+ * @throws KvdError KVD_BAD_REQUEST if the time is invalid or could mean several revisions; KVD_COMPACTED
+ */
+export async function revisionAt(call: Call, time: string, isBefore = false): Promise<Revision> {
+  const atMs = /(Z|[+-]\d\d:?\d\d)$/.test(time) ? parseTime(time) : null;
+  if (atMs === null) throw bad(`${JSON.stringify(time)} is no time such as 2026-01-31T12:00:00Z`);
+  const found = await call.read('revision-at', {
+    type: 'revision-at',
+    nowMs: 0,
+    atMs: atMs - (isBefore ? 1 : 0),
+  });
+  if (found.revision === 0 && !isBefore) throw bad(`nothing had been stored yet at ${time}`);
+  if (!isBefore) call.response.setHeader('Kvd-Time', new Date(found.madeMs).toISOString());
+  return found.revision;
+}

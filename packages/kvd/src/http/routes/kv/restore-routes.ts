@@ -1,0 +1,191 @@
+/**
+ * POST /v1/restore restores the keys of a range to their state at a revision (restore.ts in `protocol`). With `plan` it
+ * is a dry run that only shows what would change.
+ */
+import {
+  changedSince,
+  checkKey,
+  type Entry,
+  type HistoryPage,
+  type HistoryPosition,
+  type JsonObject,
+  noRestoreCounts,
+  prefixEnd,
+  rangeOfKey,
+  refuseAt,
+  restoreChangeJson,
+  restoreCountsJson,
+  restoreParts,
+  restoreReason,
+  type RestoreSource,
+  type Revision,
+  type ScanPage,
+  type ScanRequest,
+} from '@kvd/protocol';
+import { type Call, expectResponse } from '../../call.js';
+import { sendJsonLines } from '../../json-lines.js';
+import { readMutation, type Success } from '../../mutations.js';
+import { revisionAt } from './point-in-time.js';
+import { bad, idempotencyKeyOf, type KeyRange } from '../../query.js';
+import { type HttpResponse, httpErrorResponse, jsonResponse, OK } from '../../respond.js';
+import { firstPage, followPages, scanOf } from './scan-routes.js';
+
+interface RestoreParams {
+  readonly range: KeyRange;
+  readonly revision: Revision;
+  /** Keys that were modified after this revision are not overwritten. 0 means the current revision. */
+  readonly ifUnchangedSince: Revision;
+  readonly plan: boolean;
+  readonly parts: boolean;
+}
+
+export async function restore(call: Call): Promise<HttpResponse | void> {
+  const params = await readParams(call);
+  const { read, since } = await open(call, params);
+  return params.plan
+    ? sendJsonLines(call, since, () => linesOf(read(), since))
+    : change(call, params, since, read());
+}
+
+async function readParams(call: Call): Promise<RestoreParams> {
+  const fields = await call.fields();
+  const flag = (name: string): boolean => {
+    const value = fields.take(name) ?? false;
+    return typeof value === 'boolean' ? value : refuseAt(name, 'must be true or false');
+  };
+  const range = rangeOf(fields);
+  const at = fields.has('at') ? fields.take('at') : undefined;
+  if (at !== undefined && (typeof at !== 'string' || fields.has('revision')))
+    refuseAt('at', 'must be a time such as 2026-01-31T12:00:00Z, and goes without revision');
+  const revision = typeof at === 'string' ? await revisionAt(call, at) : fields.wholeNumber('revision');
+  if (revision === 0) refuseAt('revision', 'must be 1 or more');
+  const ifUnchangedSince = fields.has('ifUnchangedSince') ? fields.wholeNumber('ifUnchangedSince') : 0;
+  const params = { range, revision, ifUnchangedSince, plan: flag('plan'), parts: flag('parts') };
+  fields.end('key or prefix, revision or at, ifUnchangedSince, plan, parts');
+  return params;
+}
+
+function rangeOf(fields: JsonObject): KeyRange {
+  if (fields.hasBytes('key') && fields.hasBytes('prefix')) refuseAt('key', 'goes without prefix');
+  if (!fields.hasBytes('key')) {
+    const prefix = fields.bytes('prefix');
+    return { from: prefix, to: prefixEnd(prefix) };
+  }
+  const key = fields.bytes('key');
+  fields.checked('key', () => checkKey(key));
+  return rangeOfKey(key);
+}
+
+/** Reads the first page at each of the two revisions, which verifies that both are readable. */
+async function open(
+  call: Call,
+  { range, revision, ifUnchangedSince }: RestoreParams,
+): Promise<{ readonly read: () => RestoreSource; readonly since: Revision }> {
+  const scanAt = (at: Revision): ScanRequest => scanOf(call, { ...range, revision: at });
+  const past = await firstPage(call, scanAt(revision));
+  const present = await firstPage(call, scanAt(ifUnchangedSince));
+  const hasLease = async (lease: number): Promise<boolean> => {
+    const { requester, timeoutMs } = call;
+    const response = await requester.request({
+      type: 'leases',
+      timeoutMs,
+      consistency: 'linearizable',
+      lease,
+      after: 0,
+    });
+    // The token may not attach keys to another token's lease.
+    if (response.type === 'error' && response.code === 'KVD_FORBIDDEN') return false;
+    return expectResponse(response, 'leases').leases.length > 0;
+  };
+  const read = (): RestoreSource => ({
+    past: entriesOf(followPages(call, scanAt(revision), past)),
+    present: entriesOf(followPages(call, scanAt(present.revision), present)),
+    hasLease,
+  });
+  return { read, since: present.revision };
+}
+
+async function* entriesOf(pages: AsyncIterable<ScanPage>): AsyncGenerator<Entry, void, void> {
+  for await (const { entries } of pages) yield* entries;
+}
+
+/**
+ * Yields the keys of the range that were modified after a revision. Yields none if one of the modifications has this
+ * request's idempotency key: the request is then a retry, and gets its original response.
+ */
+async function* keysChanged(
+  call: Call,
+  range: KeyRange,
+  since: Revision,
+): AsyncGenerator<Uint8Array, void, void> {
+  const own = idempotencyKeyOf(call.request);
+  const keys: Uint8Array[] = [];
+  for (let start: HistoryPosition | null = { revision: since + 1, index: 0 }; start !== null; ) {
+    const page: HistoryPage = await call.read('history', { type: 'history', ...range, start, limit: 0 });
+    for (const { note, events } of page.revisions) {
+      if (own !== undefined && Buffer.compare(note.idempotencyKey, own) === 0) return;
+      keys.push(...events.map((event) => (event.type === 'put' ? event.entry.key : event.key)));
+    }
+    if (own === undefined) yield* keys.splice(0);
+    start = page.next;
+  }
+  yield* keys;
+}
+
+/** Yields one line per key that would change, followed by a line with the totals. */
+async function* linesOf(source: RestoreSource, since: Revision): AsyncGenerator<Iterable<object>> {
+  const counts = noRestoreCounts();
+  let transactions = 0;
+  for await (const { keys } of restoreParts(source, counts, true)) {
+    transactions += 1;
+    yield keys.map(restoreChangeJson);
+  }
+  yield [{ ...restoreCountsJson(counts), transactions, ifUnchangedSince: since }];
+}
+
+async function change(
+  call: Call,
+  { range, revision: wanted, parts, ifUnchangedSince }: RestoreParams,
+  since: Revision,
+  source: RestoreSource,
+): Promise<HttpResponse> {
+  // Without ifUnchangedSince, a retry would compute a different plan, and therefore a different transaction.
+  if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0))
+    throw bad('an Idempotency-Key needs ifUnchangedSince, and goes without parts');
+  const mutate = readMutation(call, (given) => given || restoreReason(wanted));
+  const refusal = async (): Promise<HttpResponse | null> => {
+    const changed = await changedSince(since, keysChanged(call, range, since));
+    return changed === null ? null : httpErrorResponse('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
+  };
+  const early = ifUnchangedSince === 0 ? null : await refusal();
+  if (early !== null) return early;
+  const counts = noRestoreCounts();
+  let transactions = 0;
+  let revision = since;
+  let isChanged = false;
+  const render = (result: Success): HttpResponse => {
+    if (result.type !== 'txn' || !result.succeeded) {
+      isChanged = true;
+      return httpErrorResponse('KVD_CONDITION_FALSE', CHANGED);
+    }
+    ({ revision } = result);
+    return OK;
+  };
+  for await (const { txn } of restoreParts(source, counts, parts)) {
+    let answer = await mutate({ type: 'txn', ...txn }, render);
+    if (isChanged) answer = (await refusal()) ?? answer;
+    if (answer.status !== 200) return transactions === 0 ? answer : afterParts(answer, transactions);
+    transactions += 1;
+  }
+  return jsonResponse(200, { revision, ...restoreCountsJson(counts), ...(parts && { transactions }) });
+}
+
+const CHANGED = 'one of the keys was changed since the plan was made; this transaction did nothing';
+
+function afterParts(answer: HttpResponse, transactions: number): HttpResponse {
+  const { code, message } = JSON.parse(answer.body.toString()) as { code: 'KVD_INTERNAL'; message: string };
+  return httpErrorResponse(
+    code,
+    `${message}; ${transactions} transactions were done before: send the request again for the rest`,
+  );
+}

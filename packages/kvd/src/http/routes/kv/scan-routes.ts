@@ -1,0 +1,101 @@
+/**
+ * Range scans. GET /v1/kv streams the entries of a range as JSON lines, page by page, with backpressure. All pages are
+ * read at the revision of the first (Kvd-Revision), so the client sees one consistent state, unless that revision is
+ * compacted in the meantime.
+ */
+import { entryJson, type ScanPage, type ScanRequest } from '@kvd/protocol';
+import { PLAIN_SCAN } from '@kvd/state';
+import type { Call } from '../../call.js';
+import { sendJsonLines } from '../../json-lines.js';
+import type { Query } from '../../query.js';
+import { type HttpResponse, jsonResponse } from '../../respond.js';
+
+/** With dozens of clients scanning, larger pages would create more garbage than a leader can collect. */
+const PAGE_ENTRIES = 1024;
+
+export async function scan(call: Call): Promise<HttpResponse | void> {
+  const query = call.query(
+    'prefix',
+    'from',
+    'to',
+    'limit',
+    'reverse',
+    'keys_only',
+    'count_only',
+    'consistency',
+    'revision',
+  );
+  const first = scanOf(call, {
+    ...rangeParamsOf(query),
+    limit: query.limit(),
+    keysOnly: query.flag('keys_only'),
+    countOnly: query.flag('count_only'),
+    reverse: query.flag('reverse'),
+  });
+  const page = await firstPage(call, first);
+  const pages = (): AsyncGenerator<ScanPage> => followPages(call, first, page);
+  if (!first.countOnly) return sendJsonLines(call, page.revision, () => linesOf(pages(), first.keysOnly));
+  let count = 0;
+  for await (const each of pages()) count += each.count;
+  return jsonResponse(200, { count }, { 'Kvd-Revision': String(page.revision) });
+}
+
+/** Builds a scan request. It is linearizable and covers all keys, unless `given` overrides that. */
+export function scanOf({ timeoutMs }: Call, given: Partial<ScanRequest>): ScanRequest {
+  return { ...PLAIN_SCAN, timeoutMs, consistency: 'linearizable', ...given };
+}
+
+/** Parses the parameters that all range queries accept. */
+export function rangeParamsOf(query: Query): Partial<ScanRequest> {
+  return { consistency: query.consistency(), ...query.range(), revision: query.revision() };
+}
+
+/** `left` is the number of entries still wanted, or 0 for all. */
+function onePage(scan: ScanRequest, left: number): ScanRequest {
+  return scan.countOnly
+    ? { ...scan, limit: left }
+    : { ...scan, limit: Math.min(left || PAGE_ENTRIES, PAGE_ENTRIES) };
+}
+
+/** The first page of entries, for followPages(). */
+export function firstPage(call: Call, scan: ScanRequest): Promise<ScanPage> {
+  return call.read('page', onePage(scan, scan.limit));
+}
+
+/** Yields the first page and the following ones, until the end or the limit. */
+export async function* followPages(
+  call: Call,
+  first: ScanRequest,
+  firstPage: ScanPage,
+): AsyncGenerator<ScanPage, void, undefined> {
+  let page = firstPage;
+  let left = first.limit;
+  for (;;) {
+    yield page;
+    if (page.next === null) return;
+    if (first.limit > 0) {
+      left -= first.countOnly ? page.count : page.entries.length;
+      if (left <= 0) return;
+    }
+    const rest = first.reverse ? { to: page.next } : { from: page.next };
+    page = await call.read('page', { ...onePage(first, left), ...rest, revision: page.revision });
+  }
+}
+
+async function* linesOf(pages: AsyncIterable<ScanPage>, keysOnly: boolean): AsyncGenerator<Iterable<object>> {
+  for await (const { entries } of pages) yield jsonOf(entries, keysOnly);
+}
+
+/** Generates one line at a time, because a page of small entries is many times larger as JSON. */
+function* jsonOf(entries: ScanPage['entries'], keysOnly: boolean): Generator<object> {
+  for (const entry of entries) yield entryJson(entry, keysOnly);
+}
+
+/**
+ * Reads a further page at the revision of the first. Tries a local read first: this replica usually has that revision,
+ * which saves a round trip to the leader per page.
+ */
+export async function readNextPage(call: Call, scan: ScanRequest): Promise<ScanPage> {
+  const here = await call.requester.request({ ...scan, consistency: 'stale' });
+  return here.type === 'page' ? here : call.read('page', scan);
+}

@@ -1,0 +1,192 @@
+/**
+ * GET /v1/watch streams the changes of a range as server-sent events until the client disconnects. The data of an event
+ * is the line that `kvctl watch` prints. The event id is the revision up to which everything has been sent, so a client
+ * that reconnects with Last-Event-ID misses nothing. When a revision has several events, only the last one has the id,
+ * so after a disconnect in the middle all of them are sent again.
+ *
+ * Progress notifications report how far everything has been sent while no changes occur. They are comments with an id.
+ * Some clients, such as the package eventsource, take an id only from an event, so clients that explicitly accept
+ * text/event-stream get events of type `progress`.
+ *
+ * If the replica rejects the watch before anything is sent, the response is an ordinary error. If the watch ends later,
+ * an event of type `ended` is sent.
+ */
+import type { ServerResponse } from 'node:http';
+import {
+  eventJson,
+  KEY_BYTES_MAX,
+  KvdError,
+  type KvEvent,
+  type Revision,
+  type TokenId,
+  type WatchMessage,
+  type WatchRequest,
+} from '@kvd/protocol';
+import type { ReplicaApi, WatchSink } from '@kvd/replica';
+import type { ReadLog } from '../../../auth/read-audit-log.js';
+import { CapacityLimiter } from '../../../flow-control/capacity-limiter.js';
+import type { Call } from '../../call.js';
+import { lastEventIdOf } from '../../query.js';
+import { dropWhenStalled, EVENT_STREAM_HEADERS, httpErrorResponse, jsonResponse } from '../../respond.js';
+
+/** Each watch counts as an in-flight request. Most of that capacity is left for other requests. */
+const STREAMS_MAX = 512;
+
+/** Every stream is its own sink, with a single watch. */
+const WATCH_ID = 1;
+
+type EventsMessage = Extract<WatchMessage, { type: 'events' }>;
+type ProgressMessage = Extract<WatchMessage, { type: 'progress' }>;
+type EndedMessage = Extract<WatchMessage, { type: 'ended' }>;
+
+export class WatchStreams {
+  readonly #open: CapacityLimiter;
+
+  constructor(
+    private readonly replica: Pick<ReplicaApi, 'watch' | 'forgetWatches'>,
+    streamsMax = STREAMS_MAX,
+  ) {
+    this.#open = new CapacityLimiter(streamsMax);
+  }
+
+  /**
+   * Counts an endless response against the stream limit.
+   * @throws KvdError KVD_OVERLOADED if there are too many
+   */
+  enter({ token, response }: Call): void {
+    if (!this.#open.hasRoom(token))
+      throw new KvdError('KVD_OVERLOADED', `more than ${this.#open.max} watches over HTTP at once`);
+    response.once('close', this.#open.take(token));
+  }
+
+  /**
+   * Resolves with the first changes in the range. Resolves with none if they have been compacted, or if the client has
+   * disconnected.
+   * @throws KvdError if the watch was rejected or ended
+   */
+  async change({ token, response }: Call, watched: WatchRequest): Promise<readonly KvEvent[]> {
+    let sink: WatchSink | null = null;
+    let gone = (): void => undefined;
+    try {
+      return await new Promise<readonly KvEvent[]>((resolve, reject) => {
+        gone = () => resolve([]);
+        response.once('close', gone);
+        if (response.destroyed) return gone();
+        const tell = (_: number, message: WatchMessage): void => {
+          if (message.type === 'events') resolve(message.events);
+          else if (message.type === 'ended' && message.code === 'KVD_COMPACTED') resolve([]);
+          else if (message.type === 'ended') reject(new KvdError(message.code, message.message));
+        };
+        sink = { token, bufferedBytes: 0, tell };
+        this.replica.watch(sink, WATCH_ID, watched);
+      });
+    } finally {
+      response.off('close', gone);
+      if (sink !== null) this.replica.forgetWatches(sink);
+    }
+  }
+
+  /** Streams events until either side closes the stream. */
+  serve(call: Call, reads: ReadLog | null = null): void {
+    const request = readWatch(call);
+    this.enter(call);
+    const stream = new WatchStream(call);
+    call.response.once('close', () => this.replica.forgetWatches(stream));
+    reads?.onWatch(call.token, call.remoteAddress, request);
+    this.replica.watch(stream, WATCH_ID, request);
+  }
+}
+
+class WatchStream implements WatchSink {
+  readonly token: TokenId;
+
+  readonly #response: ServerResponse;
+  readonly #sendsProgressEvents: boolean;
+
+  constructor(private readonly call: Call) {
+    this.token = call.token;
+    this.#response = call.response;
+    this.#sendsProgressEvents = /\btext\/event-stream\b/i.test(call.request.headers.accept ?? '');
+  }
+
+  /** The bytes buffered in the response and in the socket. */
+  get bufferedBytes(): number {
+    return this.#response.writableLength;
+  }
+
+  tell(_watchId: number, message: WatchMessage): void {
+    if (this.#response.destroyed) return;
+    switch (message.type) {
+      case 'created':
+        this.#response.writeHead(200, {
+          ...EVENT_STREAM_HEADERS,
+          'Kvd-Revision': String(message.revision),
+        });
+        this.#sendProgress(`all events that follow are above revision ${message.revision}`, message.revision);
+        return;
+      case 'events':
+        this.#response.write(eventsText(message));
+        return;
+      case 'progress':
+        this.#sendProgress(progressText(message), message.revision);
+        return;
+      case 'ended':
+        this.#end(message);
+        return;
+    }
+  }
+
+  #sendProgress(text: string, revision: Revision): void {
+    const event = this.#sendsProgressEvents ? `event: progress\ndata: {"revision":${revision}}\n` : '';
+    this.#response.write(`: ${text}\nid: ${revision}\n${event}\n`);
+  }
+
+  #end({ code, message, resumeRevision }: EndedMessage): void {
+    const ending = { code, message, resumeRevision };
+    if (!this.#response.headersSent) {
+      const { status, headers } = httpErrorResponse(code, message);
+      this.call.send(jsonResponse(status, ending, headers));
+      return;
+    }
+    this.#response.end(`event: ended\ndata: ${JSON.stringify(ending)}\n\n`);
+    dropWhenStalled(this.#response);
+  }
+}
+
+function progressText({ revision, behind }: ProgressMessage): string {
+  const sent = `everything up to revision ${revision} was sent`;
+  return behind ? `${sent}, and more waits for the client to read` : sent;
+}
+
+function eventsText({ events, more }: EventsMessage): string {
+  let text = '';
+  for (const [i, event] of events.entries()) {
+    const revision = revisionOf(event);
+    const next = events[i + 1];
+    const isLast = next === undefined ? !more : revisionOf(next) !== revision;
+    text += `${isLast ? `id: ${revision}\n` : ''}data: ${JSON.stringify(eventJson(event))}\n\n`;
+  }
+  return text;
+}
+
+function revisionOf(event: KvEvent): Revision {
+  return event.type === 'put' ? event.entry.modRevision : event.modRevision;
+}
+
+function readWatch(call: Call): WatchRequest {
+  const query = call.query('key', 'prefix', 'from', 'to', 'from_revision', 'previous');
+  const range = query.keyOrRange();
+  if (range.from.length > KEY_BYTES_MAX) {
+    const message = `the range begins with ${range.from.length} bytes; a key has at most ${KEY_BYTES_MAX}`;
+    throw new KvdError('KVD_TOO_LARGE', message);
+  }
+  const requestedRevision = query.wholeNumber('from_revision') ?? 0;
+  const previous = query.flag('previous');
+  // A client that reconnects repeats its query, and reports in this header how far it got.
+  const lastEventId = lastEventIdOf(call.request);
+  return {
+    ...range,
+    fromRevision: lastEventId === undefined ? requestedRevision : lastEventId + 1,
+    previous,
+  };
+}

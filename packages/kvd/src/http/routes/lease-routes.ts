@@ -1,0 +1,84 @@
+/** Serves /v1/leases: grants, renews, shows, lists and revokes leases. */
+import {
+  type JsonObject,
+  KvdError,
+  type LeaseId,
+  leaseJson,
+  type LeasesPage,
+  parseLease,
+  refuseAt,
+} from '@kvd/protocol';
+import type { Call } from '../call.js';
+import { sendJsonLines } from '../json-lines.js';
+import { readMutation, sendIdempotent } from '../mutations.js';
+import { leaseOf } from '../query.js';
+import { type HttpResponse, jsonResponse } from '../respond.js';
+
+/** POST /v1/leases {"ttlMs":N}, with "lease":"ID" to choose the id. */
+export async function grantLease(call: Call): Promise<HttpResponse> {
+  const mutate = readMutation(call);
+  const fields = await call.fields();
+  const ttlMs = fields.wholeNumber('ttlMs');
+  const id = fields.has('lease') ? readLeaseId(fields) : undefined;
+  fields.end('ttlMs, lease');
+  return mutate({ type: 'lease-grant', ttlMs, ...(id !== undefined && { id }) });
+}
+
+/** The id is limited to 2^53 - 1, because the HTTP API identifies the lease by that number from then on. */
+function readLeaseId(fields: JsonObject): bigint {
+  const given = fields.take('lease');
+  const lease = typeof given === 'string' ? parseLease(given) : null;
+  if (lease === null) return refuseAt('lease', 'must be a number from 1 to 2^53 - 1, as text');
+  return BigInt(lease);
+}
+
+/** GET /v1/leases: one line per lease, without its keys. */
+export async function listLeases(call: Call): Promise<void> {
+  const first = await readLeases(call, 0, 0);
+  async function* lines(): AsyncGenerator<readonly object[]> {
+    for (let page = first; ; ) {
+      yield page.leases.map((lease) => leaseJson(lease, false));
+      const last = page.leases.at(-1);
+      if (!page.more || last === undefined) return;
+      page = await readLeases(call, 0, last.lease);
+    }
+  }
+  if (call.request.httpVersionMinor > 0) return sendJsonLines(call, first.revision, lines);
+  // An HTTP/1.0 client needs the response length first. The lines are buffered, because generating them again would
+  // show smaller remaining TTLs.
+  const pages: (readonly object[])[] = [];
+  for await (const page of lines()) pages.push(page);
+  return sendJsonLines(call, first.revision, () => pages);
+}
+
+/** GET /v1/leases/ID: one lease with its keys. */
+export async function showLease(call: Call): Promise<HttpResponse> {
+  const id = leaseOf(call.rawKey);
+  const { leases, more } = await readLeases(call, id, 0);
+  const [lease] = leases;
+  if (lease === undefined) {
+    const message = `lease ${id} has expired, was revoked or never was`;
+    throw new KvdError('KVD_LEASE_NOT_FOUND', message);
+  }
+  return jsonResponse(200, { ...leaseJson(lease, true), ...(more ? { more } : {}) });
+}
+
+/** DELETE /v1/leases/ID: revokes the lease and deletes its keys. */
+export function revokeLease(call: Call): Promise<HttpResponse> {
+  const lease = leaseOf(call.rawKey);
+  return readMutation(call)({ type: 'lease-revoke', lease });
+}
+
+/** POST /v1/leases/ID/keep-alive. */
+export function keepLeaseAlive(call: Call): Promise<HttpResponse> {
+  return sendIdempotent(call, { type: 'lease-keep-alive', lease: leaseOf(call.rawKey) });
+}
+
+function readLeases(call: Call, lease: LeaseId, after: LeaseId): Promise<LeasesPage> {
+  return call.read('leases', {
+    type: 'leases',
+    consistency: call.query('consistency').consistency(),
+    lease,
+    after,
+  });
+}

@@ -1,0 +1,22 @@
+/**
+ * GET /v1/members returns the members and their state. POST /v1/members changes the membership, or previews a change
+ * (members-json.ts). The leader serves both. A change states the desired membership, so a client that got no response
+ * may safely retry it.
+ */
+import { MEMBERS_JSON_BYTES_MAX, type MembersQuery, readMembersQuery } from '@kvd/protocol';
+import { type Call, expectResponse } from '../call.js';
+import { errorOf } from '../mutations.js';
+import { type HttpResponse, jsonResponse } from '../respond.js';
+
+/** A query that lists the members and changes nothing. */
+export const LIST_MEMBERS: MembersQuery = { change: null, plan: false, force: false };
+
+export async function members(call: Call): Promise<HttpResponse> {
+  const { timeoutMs, request, requester } = call;
+  const query =
+    request.method === 'POST' ? readMembersQuery(await call.json(MEMBERS_JSON_BYTES_MAX)) : LIST_MEMBERS;
+  const response = await requester.request({ type: 'members', timeoutMs, ...query });
+  const changes = query.change !== null && !query.plan;
+  if (changes && response.type === 'error') return errorOf(response);
+  return jsonResponse(200, expectResponse(response, 'members').report);
+}

@@ -1,0 +1,218 @@
+/**
+ * The HTTP routes for queues and schedules: enqueuing, inspecting and managing jobs. The routes for workers are in
+ * worker-routes.ts.
+ */
+import {
+  checkUnambiguousZone,
+  type EnqueueOptions,
+  JOB_PAGE_MAX,
+  jobJson,
+  type JobsPage,
+  type JobsRequest,
+  type JobState,
+  KvdError,
+  LISTED_STATES,
+  op,
+  prefixEnd,
+  scheduleJson,
+  type StoredJob,
+  TIMEOUT_MS_MAX,
+  type Timetable,
+  whyCancelled,
+} from '@kvd/protocol';
+import type { Call } from '../../call.js';
+import { sendJsonLines } from '../../json-lines.js';
+import { readMutation } from '../../mutations.js';
+import type { Query } from '../../query.js';
+import { QueueCall, rawJsonResponse } from './queue-call.js';
+import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
+import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
+import { fail, finish, keepAlive, progress, step, take } from './worker-routes.js';
+
+/** Maps the query parameters of jobs and schedules to their options. */
+const JOB_PARAMETERS = {
+  attempts: 'attempts',
+  backoff_ms: 'backoffMs',
+  priority: 'priority',
+  attempt_timeout_ms: 'attemptTimeoutMs',
+  keep_ms: 'keepMs',
+} as const;
+const ENQUEUE_PARAMETERS = { delay_ms: 'delayMs', start_ms: 'startMs', ...JOB_PARAMETERS } as const;
+
+type Handler = (queue: QueueCall) => Promise<HttpResponse | void>;
+
+/** Handlers by method and by the path after the queue name. */
+const QUEUES: Readonly<Record<string, Handler>> = {
+  GET: listJobs,
+  POST: addJob,
+  'POST /take': take,
+  'POST /pause': (queue) => pause(queue, true),
+  'POST /resume': (queue) => pause(queue, false),
+  'POST /limit': limit,
+  'POST /retry': retryAll,
+  'GET /ID': getJob,
+  'DELETE /ID': (queue) => queue.answer(queue.keys.remove(queue.id), { id: queue.id }, 'job', whyCancelled),
+  'POST /ID/retry': retry,
+  'POST /ID/finish': finish,
+  'POST /ID/fail': fail,
+  'POST /ID/progress': progress,
+  'POST /ID/step': step,
+  'POST /ID/keep-alive': keepAlive,
+};
+const SCHEDULES: Readonly<Record<string, Handler>> = {
+  GET: listSchedules,
+  'PUT /ID': putSchedule,
+  'DELETE /ID': (queue) => queue.answer(queue.keys.unschedule(queue.id), { id: queue.id }, 'schedule'),
+};
+
+const routeBy =
+  (handlers: typeof QUEUES) =>
+  async (call: Call): Promise<HttpResponse | void> => {
+    const queue = new QueueCall(call);
+    const method = call.request.method === 'HEAD' ? 'GET' : call.request.method;
+    const named = (path: readonly string[]) => handlers[`${method} ${['', ...path].join('/')}`.trim()];
+    const handler = named(queue.path) ?? named(['ID', ...queue.path.slice(1)]);
+    if (handler !== undefined) return handler(queue);
+    const known = Object.keys(handlers).join(', ');
+    return httpErrorResponse(
+      'KVD_NOT_FOUND',
+      `there is no such path; behind the name of a queue there are ${known}`,
+    );
+  };
+
+export const queueRoute = routeBy(QUEUES);
+export const scheduleRoute = routeBy(SCHEDULES);
+
+/** With wait_ms, waits until the job has ended. */
+async function getJob(queue: QueueCall): Promise<HttpResponse> {
+  const waitMs = queue.query('wait_ms').wholeNumber('wait_ms', 1, TIMEOUT_MS_MAX);
+  const { jobs, next } = await queue.ask(waitMs === undefined ? {} : { after: 1, timeoutMs: waitMs });
+  if (jobs[0] !== undefined) return rawJsonResponse(jobJson(jobs[0]));
+  return next === null
+    ? queue.notFound('job')
+    : httpErrorResponse('KVD_TIMEOUT', `job '${queue.id}' has not ended yet`);
+}
+
+async function listJobs(queue: QueueCall): Promise<void> {
+  const query = queue.query('state', 'limit', 'consistency');
+  const state = query.name('state') as JobState | undefined;
+  if (state !== undefined && !LISTED_STATES.includes(state))
+    throw new KvdError('KVD_BAD_REQUEST', `state is one of ${LISTED_STATES.join(', ')}`);
+  const [most, consistency] = [query.limit() || Number.POSITIVE_INFINITY, query.consistency()];
+  const { revision } = await queue.ask({ consistency });
+  await sendJsonLines(queue.call, revision, async function* lines() {
+    let left = most;
+    for (const of of state === undefined ? LISTED_STATES : [state])
+      for await (const jobs of pagesOf(queue, of, { consistency, limit: Math.min(most, JOB_PAGE_MAX) })) {
+        yield jobs.slice(0, left).map((job) => jobJson(job));
+        left -= jobs.length;
+        if (left <= 0) return;
+      }
+  });
+}
+
+async function* pagesOf(
+  queue: QueueCall,
+  of: JobState,
+  how: Partial<JobsRequest> = {},
+): AsyncGenerator<readonly StoredJob[]> {
+  for (let name: string | null = ''; name !== null; ) {
+    const page: JobsPage = await queue.ask({ of, name, ...how });
+    yield page.jobs;
+    name = page.next;
+  }
+}
+
+/** The body is the job data: JSON, or else a string. */
+async function addJob(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('id', ...Object.keys(ENQUEUE_PARAMETERS));
+  const mutate = readMutation(queue.call);
+  const options = { ...optionsIn(query, ENQUEUE_PARAMETERS), id: query.bytes('id')?.toString() };
+  const job = op.enqueue(queue.keys.queue, (await queue.body()) ?? null, options);
+  return mutate({ type: 'txn', compares: [], success: [job], failure: [] }, (result) => {
+    const [done] = result.type === 'txn' ? result.results : [];
+    return jsonResponse(200, done?.type === 'enqueued' ? { id: done.id, added: done.added } : {});
+  });
+}
+
+function optionsIn(query: Query, names: Readonly<Record<string, keyof EnqueueOptions>>): EnqueueOptions {
+  const given = Object.entries(names).flatMap(([name, option]) => {
+    const value = query.bytes(name)?.toString();
+    if (value === undefined) return [];
+    if (!/^-?\d{1,16}$/.test(value)) throw new KvdError('KVD_BAD_REQUEST', `${name} must be a whole number`);
+    return [[option, Number(value)]];
+  });
+  return Object.fromEntries(given) as EnqueueOptions;
+}
+
+/** Retries a failed job, with its attempts reset. */
+function retry(queue: QueueCall): Promise<HttpResponse> {
+  queue.query();
+  return queue.answer(queue.keys.retry(queue.id), { id: queue.id }, 'failed job');
+}
+
+async function retryAll(queue: QueueCall): Promise<HttpResponse> {
+  queue.query();
+  let retried = 0;
+  for await (const jobs of pagesOf(queue, 'failed')) {
+    const answers = await Promise.all(jobs.map(({ id }) => queue.commit(queue.keys.retry(id))));
+    retried += answers.filter(Boolean).length;
+  }
+  return jsonResponse(200, { retried });
+}
+
+function pause(queue: QueueCall, paused: boolean): Promise<HttpResponse> {
+  queue.query();
+  return queue.answer(queue.keys.pause(paused), { paused });
+}
+
+/** Sets the rate limit shared by all workers: ?jobs=N&per_ms=N. Without parameters, removes it. */
+function limit(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('jobs', 'per_ms');
+  const [jobs, perMs] = ['jobs', 'per_ms'].map((name) => query.wholeNumber(name, 1, Number.MAX_SAFE_INTEGER));
+  const wanted = jobs && perMs ? { jobs, perMs } : null;
+  if (wanted === null && (jobs ?? perMs))
+    throw new KvdError('KVD_BAD_REQUEST', 'jobs and per_ms go together');
+  return queue.answer(queue.keys.limit(wanted), { limit: wanted });
+}
+
+/** Returns all schedules of the queue in one response. */
+async function listSchedules(queue: QueueCall): Promise<HttpResponse> {
+  const consistency = queue.query('consistency').consistency();
+  const valuesOf = async (kind: 'schedule' | 'scheduled'): Promise<ReadonlyMap<string, string>> => {
+    const from = Buffer.from(queue.keys.of(kind));
+    const scan = scanOf(queue.call, { from, to: prefixEnd(from), consistency });
+    const values = new Map<string, string>();
+    for await (const { entries } of followPages(queue.call, scan, await firstPage(queue.call, scan)))
+      for (const { key, value } of entries)
+        values.set(Buffer.from(key).toString('utf8', from.length), Buffer.from(value).toString());
+    return values;
+  };
+  const [records, data] = await Promise.all([valuesOf('schedule'), valuesOf('scheduled')]);
+  return rawJsonResponse(
+    `[${[...records].map(([id, record]) => scheduleJson(id, record, data.get(id))).join()}]`,
+  );
+}
+
+/** ?cron=…[&time_zone=…] or ?every_ms=N. The body is the data of the scheduled jobs. */
+async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
+  const { keys, id } = queue;
+  const query = queue.query('cron', 'time_zone', 'every_ms', ...Object.keys(JOB_PARAMETERS));
+  const [cron, timeZone] = ['cron', 'time_zone'].map((name) => query.bytes(name)?.toString());
+  const timetable = { cron, timeZone, everyMs: query.wholeNumber('every_ms', 1, Number.MAX_SAFE_INTEGER) };
+  const data = (await queue.body()) ?? null;
+  const declare = keys.schedule(
+    id,
+    timetable as Timetable,
+    data,
+    optionsIn(query, JOB_PARAMETERS),
+    Date.now(),
+  );
+  const key = Buffer.from(keys.of('schedule', id));
+  const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
+  const stored = entry === null ? undefined : Buffer.from(entry.value).toString();
+  checkUnambiguousZone(timetable as Timetable, stored);
+  const reopen = keys.reopenSchedule(id, stored);
+  if (reopen !== null) await queue.commit(reopen);
+  return queue.answer(declare, { id });
+}

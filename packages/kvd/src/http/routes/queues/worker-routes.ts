@@ -1,0 +1,192 @@
+/**
+ * The HTTP routes for workers: taking jobs by long poll, and reporting on them. Each take request registers a worker
+ * with a concurrency of one (JOBS.md), whose key is attached to a lease. The `claim` string combines the job's claim
+ * and that lease.
+ *
+ * Rule: a worker's concurrency is above zero only while its request is waiting.
+ * Why: a job dispatched to it later would never be delivered, which would cost the job an attempt.
+ */
+import {
+  afterFailure,
+  countedAttempt,
+  failWithinQuota,
+  hasValidOptions,
+  jobJson,
+  type JobRecord,
+  joinJsonMembers,
+  JsonText,
+  KvdError,
+  LAST_WORKER_GONE,
+  LEASE_TTL_MS_MAX,
+  LEASE_TTL_MS_MIN,
+  type JobTransition,
+  op,
+  parseRecordJson,
+  type StoredJob,
+  TIMEOUT_MS_MAX,
+  WORKER_GONE,
+  writeJson,
+} from '@kvd/protocol';
+import { stepsOf, storeProgress, storeStep } from './job-notes.js';
+import { sendIdempotent } from '../../mutations.js';
+import { type QueueCall, rawJsonResponse } from './queue-call.js';
+import { type HttpResponse, jsonResponse } from '../../respond.js';
+
+const TTL_MS = 30_000;
+
+/**
+ * POST …/take[?wait_ms=N][&ttl_ms=N]: returns the next job with a claim, or 204. The worker's lease expires after
+ * ttl_ms.
+ */
+export async function take(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('wait_ms', 'ttl_ms');
+  const untilMs = performance.now() + (query.wholeNumber('wait_ms', 0, TIMEOUT_MS_MAX) ?? 0);
+  const ttlMs = query.wholeNumber('ttl_ms', LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX) ?? TTL_MS;
+  await queue.ask();
+  const granted = await queue.change({ type: 'lease-grant', ttlMs });
+  const lease = granted.type === 'lease' ? granted.lease : 0;
+  for (;;) {
+    const job = await nextJob(queue, lease, ttlMs, untilMs);
+    if (job === undefined) break;
+    if (queue.call.response.destroyed) {
+      await releaseJob(queue, job, { to: 'waiting' });
+      break;
+    }
+    if (countedAttempt(job) <= recordOf(job).attempts) {
+      const stored = await stepsOf(queue, job);
+      const steps = stored.size === 0 ? undefined : new JsonText(joinJsonMembers(stored));
+      return rawJsonResponse(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps }));
+    }
+    await releaseJob(queue, job, { to: 'failed', value: LAST_WORKER_GONE });
+  }
+  await queue.change({ type: 'lease-revoke', lease });
+  return { status: 204, headers: {}, body: '' };
+}
+
+/**
+ * Long poll: accepts one job until it is dispatched, the wait times out, or the client disconnects. Afterward the lease
+ * has its full TTL.
+ */
+async function nextJob(
+  queue: QueueCall,
+  lease: number,
+  ttlMs: number,
+  untilMs: number,
+): Promise<StoredJob | undefined> {
+  const worker = { of: 'worker', name: lease.toString(16) } as const;
+  const setConcurrency = (room: number) => {
+    const success = [op.put(queue.keys.of('worker', worker.name), JSON.stringify({ room }), { lease })];
+    return queue.change({ type: 'txn', compares: [], success, failure: [] });
+  };
+  const renew = () => sendIdempotent(queue.call, { type: 'lease-keep-alive', lease });
+  const made = await setConcurrency(1);
+  let after = made.type === 'txn' ? made.revision - 1 : 0;
+  while (performance.now() < untilMs && !queue.call.response.destroyed) {
+    const timeoutMs = Math.max(1, Math.ceil(Math.min(untilMs - performance.now(), ttlMs / 3)));
+    // Even after an error, the worker must reset its concurrency to zero.
+    const page = await queue.ask({ ...worker, after, timeoutMs, consistency: 'stale' }).catch(() => null);
+    if (page === null || page.jobs.length > 0 || page.next === WORKER_GONE) break;
+    if (page.next !== null) await renew();
+    after = Math.max(after, page.revision);
+  }
+  await Promise.all([setConcurrency(0), renew()]);
+  const [job] = (await queue.ask(worker)).jobs;
+  if (job === undefined || job.record.length > 0) return job;
+  // The job is too large for a worker's page.
+  return (await queue.ask({ name: job.id })).jobs.find(({ claim }) => claim === job.claim);
+}
+
+/** A record that was corrupted by a manual edit is treated as having no attempts. */
+function recordOf({ record }: StoredJob): JobRecord {
+  const fields = (parseRecordJson(Buffer.from(record).toString()) ?? {}) as JobRecord;
+  return hasValidOptions(fields) ? fields : { data: null, attempts: 0, backoffMs: 0 };
+}
+
+/** Releases the worker's claim on the job. Returns false if the worker had already lost it. */
+function releaseJob(queue: QueueCall, { id, claim }: StoredJob, leaving: JobTransition): Promise<boolean> {
+  const { keys } = queue;
+  const { to, ...options } = leaving;
+  return queue.commit(keys.whileHeld(id, claim, op.moveJob(keys.queue, id, to, options)));
+}
+
+interface ClaimedJob {
+  readonly job: StoredJob;
+  readonly lease: number;
+}
+
+/**
+ * Returns the job that the request's claim refers to. An attempt that has timed out is failed here.
+ * @throws KvdError KVD_LOCK_LOST
+ */
+async function claimedJob(queue: QueueCall, query = queue.query('claim')): Promise<ClaimedJob> {
+  const given = query.bytes('claim')?.toString() ?? '';
+  const [, claim, lease] = /^(\d{1,16})\.(\d{1,16})$/.exec(given) ?? [];
+  if (lease === undefined)
+    throw new KvdError('KVD_BAD_REQUEST', 'claim must be given, as take has answered it: ?claim=12.34');
+  const [job] = (await queue.ask()).jobs;
+  if (job?.state !== 'running' || job.claim !== Number(claim)) throw lost(queue);
+  const record = recordOf(job);
+  const { attemptTimeoutMs = Number.POSITIVE_INFINITY } = record;
+  if (Date.now() <= job.startMs + attemptTimeoutMs) return { job, lease: Number(lease) };
+  await releaseJob(
+    queue,
+    job,
+    afterFailure(record, countedAttempt(job), `the attempt took longer than ${attemptTimeoutMs} ms`),
+  );
+  throw lost(queue);
+}
+
+const lost = ({ id }: QueueCall): KvdError =>
+  new KvdError('KVD_LOCK_LOST', `job '${id}' is no longer yours: its time is over, or it was cancelled`);
+
+async function end(
+  queue: QueueCall,
+  { job, lease }: ClaimedJob,
+  leaving: JobTransition,
+): Promise<HttpResponse> {
+  if (!(await releaseJob(queue, job, leaving))) throw lost(queue);
+  // If this fails, the lease expires with its TTL.
+  void queue.change({ type: 'lease-revoke', lease }).catch(() => undefined);
+  return jsonResponse(200, { id: job.id, state: leaving.to });
+}
+
+/** POST …/ID/finish?claim=C. The body is the result. */
+export async function finish(queue: QueueCall): Promise<HttpResponse> {
+  const value = await queue.body();
+  const claimed = await claimedJob(queue);
+  return end(queue, claimed, { to: 'done', value, keepMs: recordOf(claimed.job).keepMs ?? 0 });
+}
+
+/** POST …/ID/fail?claim=C. The body is the error. */
+export async function fail(queue: QueueCall): Promise<HttpResponse> {
+  const body = (await queue.body()) ?? 'it failed';
+  const claimed = await claimedJob(queue);
+  const error = typeof body === 'string' ? body : body.text;
+  const failure = afterFailure(recordOf(claimed.job), countedAttempt(claimed.job), error);
+  return failWithinQuota(failure, (leaving) => end(queue, claimed, leaving));
+}
+
+export async function keepAlive(queue: QueueCall): Promise<HttpResponse> {
+  const { lease } = await claimedJob(queue);
+  return sendIdempotent(queue.call, { type: 'lease-keep-alive', lease }, (result) =>
+    jsonResponse(200, { id: queue.id, ttlMs: result.type === 'lease' ? result.ttlMs : 0 }),
+  );
+}
+
+/** POST …/ID/progress?claim=C: sets the progress that `get` shows for a running job. */
+export async function progress(queue: QueueCall): Promise<HttpResponse> {
+  const json = writeJson((await queue.body()) ?? null, 'progress');
+  return storeProgress(queue, (await claimedJob(queue)).job, json);
+}
+
+/**
+ * POST …/ID/step?claim=C&name=N. The body is the step's result. The first stored result wins, and later attempts
+ * receive it with the job.
+ */
+export async function step(queue: QueueCall): Promise<HttpResponse> {
+  const query = queue.query('claim', 'name');
+  const name = query.bytes('name')?.toString();
+  if (name === undefined) throw new KvdError('KVD_BAD_REQUEST', 'a step has a name: &name=charge');
+  const result = writeJson((await queue.body()) ?? null, 'result');
+  return storeStep(queue, (await claimedJob(queue, query)).job, name, result);
+}

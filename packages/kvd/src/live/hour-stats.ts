@@ -1,0 +1,118 @@
+/**
+ * Keeps a time series of this replica's last hour for the console's charts: request counts, latencies and disk usage.
+ * It uses a small, constant amount of memory, and is lost on restart.
+ */
+import type { DiskSpace } from '../storage/disk-space.js';
+import type { RequestCounts } from '../metrics/request-meter.js';
+
+/**
+ * The interval that one row covers. Rows are aligned to multiples of it, so that rows of several replicas can be
+ * summed.
+ */
+const SPAN_MS = 15_000;
+export const ROWS = 240;
+/** Disks fill slowly. Their rows cover 14 days. */
+const DISK_SPAN_MS = 3_600_000;
+const DISK_ROWS = 336;
+
+/** One replica's part of the GET /v1/hour response. */
+export interface HourJson {
+  readonly spanMs: number;
+  /** The upper bounds of the buckets in `times`, which has one extra bucket for requests above the last bound. */
+  readonly boundsMs: readonly number[];
+  readonly rows: readonly HourRow[];
+  /** Null if the file system does not report it. */
+  readonly disk: { readonly freeBytes: number; readonly totalBytes: number } | null;
+  /** Samples of the free disk space, with their times. */
+  readonly freeBytes: readonly (readonly [atMs: number, bytes: number])[];
+}
+
+export interface HourRow {
+  readonly at: number;
+  readonly changes: number;
+  readonly reads: number;
+  readonly failed: number;
+  /** The latency histogram of writes and reads together. */
+  readonly times: readonly number[];
+}
+
+export interface HourSources {
+  readonly nowMs: () => number;
+  readonly tally: () => RequestCounts;
+  readonly disk: () => DiskSpace['disk'];
+}
+
+export class HourStats {
+  readonly #sources: HourSources;
+  /** For each row: its index since 1970, the counts of writes, reads and failures, and the latency buckets. */
+  readonly #rows: Float64Array;
+  readonly #width: number;
+  readonly #disk = new Float64Array(DISK_ROWS * 2);
+  #before: RequestCounts;
+  #row: number;
+
+  constructor(sources: HourSources) {
+    this.#sources = sources;
+    this.#before = sources.tally();
+    this.#width = 4 + this.#before.times.length;
+    this.#rows = new Float64Array(ROWS * this.#width);
+    this.#row = Math.floor(sources.nowMs() / SPAN_MS);
+    this.#noteDisk(sources.nowMs());
+  }
+
+  /** Called on every tick. Returns true if a row was completed. */
+  look(): boolean {
+    const nowMs = this.#sources.nowMs();
+    const row = Math.floor(nowMs / SPAN_MS);
+    if (row === this.#row) return false;
+    this.#write(this.#row);
+    this.#row = row;
+    this.#noteDisk(nowMs);
+    return true;
+  }
+
+  get json(): HourJson {
+    const rows: HourRow[] = [];
+    for (let row = this.#row - ROWS; row < this.#row; row += 1) {
+      const at = (row % ROWS) * this.#width;
+      const [number, changes = 0, reads = 0, failed = 0, ...times] = this.#rows.subarray(
+        at,
+        at + this.#width,
+      );
+      if (number === row) rows.push({ at: row * SPAN_MS, changes, reads, failed, times });
+    }
+    const freeBytes: [number, number][] = [];
+    for (let at = 0; at < this.#disk.length; at += 2)
+      if (this.#disk[at] !== 0) freeBytes.push([this.#disk[at] ?? 0, this.#disk[at + 1] ?? 0]);
+    return {
+      spanMs: SPAN_MS,
+      boundsMs: this.#before.boundsMs,
+      rows,
+      disk: this.#sources.disk(),
+      freeBytes: freeBytes.sort(([a], [b]) => a - b),
+    };
+  }
+
+  #write(row: number): void {
+    const now = this.#sources.tally();
+    const before = this.#before;
+    const times = now.times.map((count, i) => count - (before.times[i] ?? 0));
+    const fields = [
+      row,
+      now.changes - before.changes,
+      now.reads - before.reads,
+      now.failed - before.failed,
+      ...times,
+    ];
+    this.#rows.set(fields, (row % ROWS) * this.#width);
+    this.#before = now;
+  }
+
+  /** Records the first sample of each hour. */
+  #noteDisk(nowMs: number): void {
+    const at = (Math.floor(nowMs / DISK_SPAN_MS) % DISK_ROWS) * 2;
+    if (nowMs - (this.#disk[at] ?? 0) < DISK_SPAN_MS) return;
+    const disk = this.#sources.disk();
+    if (disk !== null) this.#disk.set([nowMs, disk.freeBytes], at);
+  }
+}

@@ -1,0 +1,43 @@
+/** Binds a replica's port, retrying transient errors and reporting why binding failed. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Trace } from '@kvd/replica';
+import { badUsage, EXIT, StartError } from '../process/exit-codes.js';
+import { formatAddress, type HostPort } from '../options/addresses.js';
+import type { HttpServer } from '../http/http-server.js';
+
+const PAUSE_MS = 500;
+/** How long to keep retrying after each of these transient errors. */
+const WAITS_MS: ReadonlyMap<string, number> = new Map([
+  ['EAI_AGAIN', 30_000],
+  // The address may be assigned to the machine at any time.
+  ['EADDRNOTAVAIL', Number.POSITIVE_INFINITY],
+]);
+
+/**
+ * At boot, DNS and the machine's addresses may come up after this replica does, so this waits for them.
+ * @throws StartError if the address cannot be bound
+ */
+export async function bindPort(
+  server: Pick<HttpServer, 'listen'>,
+  where: HostPort,
+  trace: Trace,
+): Promise<HostPort> {
+  const startMs = performance.now();
+  for (;;) {
+    try {
+      return await server.listen(where);
+    } catch (error) {
+      const code = error instanceof Error && 'code' in error ? String(error.code) : '';
+      if (performance.now() - startMs >= (WAITS_MS.get(code) ?? 0)) throw startError(error, code, where);
+      const event = code === 'EAI_AGAIN' ? 'own-name-unknown' : 'own-address-missing';
+      trace.event('warn', event, { host: where.host, reason: String(error) });
+      await sleep(PAUSE_MS);
+    }
+  }
+}
+
+function startError(cause: unknown, code: string, where: HostPort): StartError {
+  const address = formatAddress(where);
+  if (code === 'EADDRINUSE') return new StartError(EXIT.portTaken, `${address} is taken by another process`);
+  return badUsage(`cannot listen on ${address}: ${code}`, { cause });
+}

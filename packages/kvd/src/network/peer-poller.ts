@@ -1,0 +1,107 @@
+/**
+ * Periodically polls the other replicas for their wall-clock time, the size of their state, and their log readers. Data
+ * safety does not depend on it. The times detect clock skew, which would put wrong timestamps in the history. The size
+ * is used to estimate how long a state transfer will take. The readers determine how much log is retained for an
+ * archiver that may connect here next.
+ */
+import type { LogReaders, ReaderReport } from '../archive/log-readers.js';
+import type { Clock, Timer } from '../time/clock.js';
+
+interface PeerPollerPorts {
+  /** The replicas that are connected now. */
+  readonly peers: () => readonly number[];
+  readonly tellOwner: (to: number, topic: string, body: Uint8Array) => boolean;
+  /** The size of the local state. */
+  readonly stateBytes: () => number;
+  readonly readers: LogReaders;
+  readonly clock: Clock;
+  readonly nowMs: () => number;
+}
+
+interface PollRequest {
+  readonly askedMs: number;
+}
+
+interface PollResponse extends PollRequest {
+  readonly wallMs: number;
+  readonly stateBytes: number;
+  readonly readers: readonly ReaderReport[];
+}
+
+interface PeerSample {
+  /** How far the local clock is ahead of the peer's. */
+  readonly aheadMs: number;
+  readonly stateBytes: number;
+}
+
+const REQUEST_TOPIC = 'facts-asked';
+const RESPONSE_TOPIC = 'facts-told';
+const FIRST_MS = 2_000;
+const PAUSE_MS = 5_000;
+/** A response with a longer round trip says little about the peer's clock. */
+const ROUND_TRIP_MS_MAX = 1_000;
+
+export class PeerPoller {
+  readonly #ports: PeerPollerPorts;
+  readonly #samples = new Map<number, PeerSample>();
+  #timer: Timer | null = null;
+
+  constructor(ports: PeerPollerPorts) {
+    this.#ports = ports;
+  }
+
+  start(pauseMs = FIRST_MS): void {
+    this.#timer = this.#ports.clock.after(pauseMs, () => {
+      this.#poll();
+      const sizes = [...this.#samples.values()].map(({ stateBytes }) => stateBytes);
+      // Poll again soon if a size is missing: it is measured in the background, after the first request for it.
+      this.start(sizes.length === 0 || sizes.includes(0) ? FIRST_MS : PAUSE_MS);
+    });
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+  }
+
+  /** How far this clock is ahead of the cluster's median clock, or null if no peer has responded. */
+  get clockOffsetMs(): number | null {
+    if (this.#samples.size === 0) return null;
+    const sorted = [0, ...[...this.#samples.values()].map(({ aheadMs }) => aheadMs)].sort((a, b) => a - b);
+    const middle = sorted.length / 2;
+    const around = sorted.slice(Math.ceil(middle) - 1, Math.floor(middle) + 1);
+    return Math.round(around.reduce((sum, each) => sum + each, 0) / around.length);
+  }
+
+  /** Returns 0 if unknown. */
+  stateBytesOf(id: number): number {
+    return this.#samples.get(id)?.stateBytes ?? 0;
+  }
+
+  onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
+    const { nowMs, stateBytes, readers, tellOwner } = this.#ports;
+    if (topic === REQUEST_TOPIC) {
+      const { askedMs } = JSON.parse(Buffer.from(body).toString()) as PollRequest;
+      const facts = { wallMs: nowMs(), stateBytes: stateBytes(), readers: readers.report() };
+      const answer: PollResponse = { askedMs, ...facts };
+      tellOwner(from, RESPONSE_TOPIC, Buffer.from(JSON.stringify(answer)));
+    } else if (topic === RESPONSE_TOPIC) {
+      const {
+        askedMs,
+        wallMs,
+        stateBytes: bytes,
+        readers: reportedReaders,
+      } = JSON.parse(Buffer.from(body).toString()) as PollResponse;
+      const now = nowMs();
+      readers.hear(reportedReaders);
+      if (now - askedMs <= ROUND_TRIP_MS_MAX)
+        this.#samples.set(from, { stateBytes: bytes, aheadMs: (askedMs + now) / 2 - wallMs });
+    }
+  }
+
+  #poll(): void {
+    const peers = this.#ports.peers();
+    for (const id of this.#samples.keys()) if (!peers.includes(id)) this.#samples.delete(id);
+    const question: PollRequest = { askedMs: this.#ports.nowMs() };
+    for (const id of peers) this.#ports.tellOwner(id, REQUEST_TOPIC, Buffer.from(JSON.stringify(question)));
+  }
+}

@@ -1,0 +1,39 @@
+/**
+ * Detects that this replica has founded its own cluster although it is a member of another. That happens when a single
+ * replica founded a cluster that has since grown, loses its disk, and is started with --peers before the others are
+ * back, so it cannot know about them. They then find it at their member's id and address.
+ *
+ * Rule: it yields only if it is the sole member of its cluster, and the other cluster has a leader and is missing this
+ *   member.
+ * Why only then: a forgotten replica of an old cluster, or another cluster at an old address, must not be able to stop
+ *   a replica.
+ */
+import type { ReplicaStatus } from '@kvd/replica';
+import type { PeerHandshake } from '@kvd/transport';
+import type { Certificates } from '../tls/certificates.js';
+import { type Cluster, ask } from './discovery.js';
+
+interface RivalClusterDetectorPorts {
+  status(): ReplicaStatus;
+  readonly certificates: Certificates | null;
+  /** Called when this replica has to yield to the other cluster. */
+  giveWay(cluster: Cluster): void;
+}
+
+export class RivalClusterDetector {
+  #isQuerying = false;
+
+  constructor(private readonly ports: RivalClusterDetectorPorts) {}
+
+  /** Called when a replica of another cluster has connected to this one as one of its members. */
+  async onDialled({ address, clusterId }: PeerHandshake): Promise<void> {
+    const { id, members } = this.ports.status();
+    if (this.#isQuerying || members.length !== 1) return;
+    this.#isQuerying = true;
+    const cluster = await ask(address, this.ports.certificates).catch(() => null);
+    this.#isQuerying = false;
+    const member = cluster?.members.find((each) => each.id === id);
+    if (cluster?.ready === true && cluster.clusterId === clusterId && member?.connected === false)
+      this.ports.giveWay(cluster);
+  }
+}

@@ -1,0 +1,75 @@
+/**
+ * Triggers garbage collection so that memory is released soon after use. V8 collects only when its heap grows, so it
+ * would otherwise retain the buffers of large values, which are off-heap, and everything that a burst of requests left
+ * behind.
+ */
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import { MIB } from '../options/units.js';
+import { type Clock, every, type Timer } from '../time/clock.js';
+
+const CHECK_MS = 1_000;
+/** This much growth since the last collection justifies another one. */
+const GROWN_BYTES = 128 * MIB;
+/** After this many checks another collection may help, since what was live at the last one may be garbage now. */
+const CHECKS_MIN = 3;
+const CHECKS_MAX = 600;
+/** A collection pauses the process for about 1 ms per MiB of heap. For a larger heap, the decision is left to V8. */
+const HEAP_BYTES_MAX = 128 * MIB;
+/** A replica is idle while it uses less than this fraction of a core. */
+const IDLE_CPU_FRACTION = 0.2;
+/** Collect after this many consecutive idle checks: once early, and once the requests of the burst have timed out. */
+const IDLE_CHECKS = [5, 70];
+/** When idle, this much growth since the last collection justifies another one. */
+const LEFT_OVER_BYTES = 32 * MIB;
+/** After a burst most of the heap is garbage, which adds nothing to the pause. */
+const IDLE_HEAP_BYTES_MAX = 4 * HEAP_BYTES_MAX;
+
+export function collectGarbage(clock: Clock): Timer {
+  // `gc` is available in contexts that are created after the flag is set.
+  setFlagsFromString('--expose-gc');
+  const collect = runInNewContext('gc') as () => void;
+  const checkIdle = collectWhenIdle(collect);
+  let leftBytes = 0;
+  let checks = 0;
+  /** Doubled after a collection that freed little and was not triggered by growth. */
+  let checksWanted = CHECKS_MIN;
+  return every(clock, CHECK_MS, () => {
+    checkIdle();
+    const { arrayBuffers, heapUsed } = process.memoryUsage();
+    leftBytes = Math.min(leftBytes, arrayBuffers);
+    checks += 1;
+    const hasGrown = arrayBuffers - leftBytes >= GROWN_BYTES;
+    const isDue = arrayBuffers >= GROWN_BYTES && checks >= checksWanted;
+    if (heapUsed > HEAP_BYTES_MAX || !(hasGrown || isDue)) return;
+    collect();
+    leftBytes = process.memoryUsage().arrayBuffers;
+    const isInVain = !hasGrown && leftBytes > arrayBuffers / 2;
+    checksWanted = isInVain ? Math.min(2 * checksWanted, CHECKS_MAX) : CHECKS_MIN;
+    checks = 0;
+  });
+}
+
+/** Returns the function to call on each check. */
+function collectWhenIdle(collect: () => void): () => void {
+  let left = process.memoryUsage();
+  let cpu = process.cpuUsage();
+  let idleChecks = 0;
+  return () => {
+    const { user, system } = process.cpuUsage(cpu);
+    cpu = process.cpuUsage();
+    idleChecks = user + system < IDLE_CPU_FRACTION * CHECK_MS * 1_000 ? idleChecks + 1 : 0;
+    if (!IDLE_CHECKS.includes(idleChecks)) return;
+    const now = process.memoryUsage();
+    if (usedBytesOf(now) < usedBytesOf(left)) left = now;
+    const isQuick = left.heapUsed <= HEAP_BYTES_MAX && now.heapUsed <= IDLE_HEAP_BYTES_MAX;
+    if (!isQuick || usedBytesOf(now) - usedBytesOf(left) < LEFT_OVER_BYTES) return;
+    collect();
+    // A second collection compacts what the first one left and frees the pages.
+    if (process.memoryUsage().heapUsed <= HEAP_BYTES_MAX) collect();
+    left = process.memoryUsage();
+    cpu = process.cpuUsage();
+  };
+}
+
+const usedBytesOf = ({ heapTotal, arrayBuffers }: NodeJS.MemoryUsage): number => heapTotal + arrayBuffers;

@@ -1,0 +1,37 @@
+/** Setup shared by every process that runs a replica, whether standalone or embedded. */
+import { readFileSync } from 'node:fs';
+import { setFlagsFromString } from 'node:v8';
+import { EXIT } from './exit-codes.js';
+import type { DaemonLog } from '../log/log.js';
+
+/** A shutdown that takes longer is aborted. The log is synced, so no acknowledged write is lost. */
+export const STOP_DEADLINE_MS = 4_800;
+
+/**
+ * V8 marks the whole heap when heap and external buffers have grown to a few times the live heap. Here the
+ * live heap is small and large data lies in buffers, so without this V8 would mark several times a second
+ * when values are large.
+ */
+const HEAP_GROWING_PERCENT = 400;
+
+/** The version and commit, as written by the build. */
+export function buildVersion(): string {
+  return readFileSync(new URL('../../../../bin/dist/version', import.meta.url), 'utf8').trim();
+}
+
+export function growHeapFreely(): void {
+  setFlagsFromString(`--heap-growing-percent=${HEAP_GROWING_PERCENT}`);
+}
+
+/** Logs any uncaught error and exits the process. */
+export function exitOnFault(log: DaemonLog): void {
+  const onFault = (error: unknown): void => {
+    const fault = error instanceof Error ? error : new Error(String(error));
+    log.logger.fatal({ event: 'internal-error', reason: fault.message }, `internal error: ${fault.message}`);
+    log.logger.debug({ event: 'internal-error', stack: fault.stack }, 'its stack');
+    log.flush();
+    process.exit(EXIT.internal);
+  };
+  process.on('uncaughtException', onFault);
+  process.on('unhandledRejection', onFault);
+}

@@ -1,0 +1,124 @@
+/**
+ * This process's own session, used for HTTP writes without an Idempotency-Key. A write with a sequence number in a
+ * session can be retried safely when the leader fails (S8), so HTTP clients get a response even across a leader change.
+ *
+ * Writes are numbered like those of clients (session.ts), but the replica does the retrying. No client can ask about
+ * these numbers later, so a number counts as acknowledged as soon as its request has ended.
+ */
+import {
+  encodeCommand,
+  errorIn,
+  errorResponse,
+  NO_ORIGIN,
+  type Origin,
+  type Request,
+  type Response,
+  SESSION_IN_FLIGHT_MAX,
+} from '@kvd/protocol';
+import { Session } from '@kvd/client/core';
+import { steadyMs } from '@kvd/socket';
+import type { Socket } from 'node:net';
+import { whenGone } from './client-disconnect.js';
+
+/**
+ * The replicas retain all results from the lowest unacknowledged number on. One slow request must not use up the window
+ * for the others.
+ */
+const NUMBERS_MAX = SESSION_IN_FLIGHT_MAX / 2;
+/**
+ * The timeout for opening a session. A request waits only until its own timeout, but the session is still opened for
+ * later requests.
+ */
+const OPEN_MS = 60_000;
+
+type SendRequest = (request: Request, client?: Socket) => Promise<Response>;
+
+export class OwnSession {
+  readonly #request: SendRequest;
+  readonly #now: () => number;
+  #session: Session | null = null;
+  #opening: Promise<Response> | null = null;
+
+  constructor(request: SendRequest, now: () => number = steadyMs) {
+    this.#request = request;
+    this.#now = now;
+  }
+
+  get isOpen(): boolean {
+    return this.#session !== null;
+  }
+
+  /**
+   * Sends the command that `encode` builds with its sequence number, so that it is executed at most once. Never
+   * rejects: errors are returned as responses. Gives up shortly after `client` disconnects.
+   */
+  async mutate(
+    timeoutMs: number,
+    encode: (origin: Origin) => Uint8Array,
+    client?: Socket,
+  ): Promise<Response> {
+    const beganMs = this.#now();
+    if (this.#session?.isStale(beganMs) !== false || this.#session.kept > NUMBERS_MAX) {
+      this.#session = null;
+      const refusal = await this.#open(timeoutMs, client);
+      if (refusal !== null) return refusal;
+    }
+    const nowMs = this.#now();
+    const leftMs = Math.max(1, Math.ceil(timeoutMs - Math.max(0, nowMs - beganMs)));
+    const session = this.#session;
+    // The cluster is at its session limit. Send the command without a sequence number, and without retries.
+    if (session === null) return this.#send(leftMs, encode(NO_ORIGIN), client);
+    // A command that is too large throws here, before it gets a number.
+    const command = encode(session.tell());
+    const sequenceNumber = session.number();
+    const response = await this.#send(leftMs, command, client);
+    sequenceNumber.state = 'known';
+    if (errorIn(response)?.code !== 'KVD_SESSION_EXPIRED') {
+      if (response.type === 'result') session.used(nowMs);
+      return response;
+    }
+    if (this.#session === session) this.#session = null;
+    return errorResponse('KVD_OUTCOME_UNKNOWN', 'the session of this replica has expired');
+  }
+
+  #send(timeoutMs: number, command: Uint8Array, client?: Socket): Promise<Response> {
+    return this.#request({ type: 'mutate', timeoutMs, command }, client);
+  }
+
+  /**
+   * Waits for a session. Returns an error response (nothing was executed), or null if a session is open or the cluster
+   * is at its session limit.
+   */
+  async #open(timeoutMs: number, client?: Socket): Promise<Response | null> {
+    this.#opening ??= this.#openSession();
+    let endWait = (): void => undefined;
+    const givenUp = new Promise<Response>((resolve) => {
+      const giveUp = (): void => resolve(notDone('no leader took the request in time'));
+      const timer = setTimeout(giveUp, timeoutMs);
+      const unwatch = whenGone(client, giveUp);
+      endWait = () => {
+        clearTimeout(timer);
+        unwatch();
+      };
+    });
+    const response = await Promise.race([this.#opening, givenUp]);
+    endWait();
+    if (response.type !== 'error') return null;
+    return response.outcome === 'not-done'
+      ? response
+      : notDone('it is not known whether a session was opened');
+  }
+
+  async #openSession(): Promise<Response> {
+    const command = encodeCommand({ type: 'open-session' });
+    const response = await this.#send(OPEN_MS, command);
+    this.#opening = null;
+    if (response.type === 'result' && response.result.type === 'session')
+      this.#session = new Session(response.result.session, this.#now());
+    return response;
+  }
+}
+
+function notDone(message: string): Response {
+  return errorResponse('KVD_UNAVAILABLE', `${message}; nothing was done`);
+}

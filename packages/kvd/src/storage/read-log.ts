@@ -1,0 +1,14 @@
+/** A promise-based read of the replicated log. */
+import type { LogEntry, Slot } from '@kvd/paxos';
+import type { LogStore } from '@kvd/replica';
+import { asPromise } from '@kvd/storage';
+
+/** Reads about `bytesMax` of log entries, and at least one if the log contains slot `from`. */
+export function readLog(
+  log: Pick<LogStore, 'read'>,
+  from: Slot,
+  through: Slot,
+  bytesMax: number,
+): Promise<readonly LogEntry[]> {
+  return asPromise((done) => log.read(from, through, bytesMax, done));
+}
