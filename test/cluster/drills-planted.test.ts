@@ -53,7 +53,7 @@ test('partition-leader detects stale reads if kvd serves reads without contactin
   t.equal(line.linearizable, false);
   const [violation] = line.violations;
   t.ok((violation?.operations.length ?? 0) >= 2, 'the output has a counterexample');
-  t.ok(page.includes('operations in no order'), 'the report has it');
+  t.ok(page.includes('operations with no valid order'), 'the report has it');
   t.ok(page.includes('aria-label="operations over time"'), 'the report draws it');
   t.equal(line.repeated, 0);
   t.equal(line.hashesEqual, true, 'the states are right, only answers are wrong');

@@ -1,6 +1,6 @@
 /** Tests bin/kvd-sim as its users see it: what it prints, and its exit status. */
-import { execFile } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { execFile, spawnSync } from 'node:child_process';
+import { closeSync, existsSync, openSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
@@ -32,7 +32,7 @@ test('a seed without a violation exits with 0 and prints a summary', async (t) =
   const { code, stdout } = await kvdSim('--seed', '3', '--replicas', '3');
   t.equal(code, EXIT.ok);
   t.match(stdout, /^seed 3, 3 replicas, [\d.]+ virtual seconds, \d+ events/);
-  t.match(stdout, /nothing wrong/);
+  t.match(stdout, /no violations/);
 });
 
 test('--trace prints messages, disk writes and process crashes', async (t) => {
@@ -48,27 +48,27 @@ test('--trace prints messages, disk writes and process crashes', async (t) => {
   t.equal(code, EXIT.ok);
   t.match(stdout, /replica \d +sends to \d: accept \d+\.\d slot \d+/);
   t.match(stdout, /replica \d +write \d+ is on disk/);
-  t.match(stdout, /replica \d +dies; of the writes under way \d+ reached the disk/);
-  t.match(stdout, /replica \d +answers client \d/);
+  t.match(stdout, /replica \d +crashes; \d+ of the writes in flight reached the disk/);
+  t.match(stdout, /replica \d +responds to client \d/);
 });
 
 test('--seeds runs many seeds, here in two threads, and counts them', async (t) => {
   const { code, stdout, stderr } = await kvdSim('--seeds', '6', '--from', '500', '--jobs', '2');
   t.equal(code, EXIT.ok);
-  t.match(stdout, /6 seeds from 500: 0 unsafe, 0 did not come round/);
+  t.match(stdout, /6 seeds from 500: 0 safety violations, 0 liveness violations/);
   t.match(stderr, /6 of 6 seeds/);
 });
 
 test('a usage error exits with 2 and reports what is wrong', async (t) => {
   for (const [args, message] of [
     [['--sed', '1'], /Unknown option '--sed'/],
-    [['--seed', '1.5'], /--seed: a whole number from 0/],
-    [['--seed', '1', '--replicas', '10'], /--replicas: a whole number from 1 to 9/],
-    [['--seed', '1', '--scenario', 'nonsense'], /there is no scenario "nonsense"/],
+    [['--seed', '1.5'], /invalid --seed: expected an integer from 0/],
+    [['--seed', '1', '--replicas', '10'], /invalid --replicas: expected an integer from 1 to 9/],
+    [['--seed', '1', '--scenario', 'nonsense'], /unknown scenario "nonsense"/],
     [['--seed', '1', '--seeds', '2'], /either --seed or --seeds/],
     [['--seeds', '2', '--trace'], /work with --seed only/],
-    [['--seed', '1', '--faults', '3-1'], /goes backwards/],
-    [[], /--seed N or --seeds COUNT is needed/],
+    [['--seed', '1', '--faults', '3-1'], /is descending/],
+    [[], /--seed N or --seeds COUNT is required/],
   ] as const) {
     const { code, stdout, stderr } = await kvdSim(...args);
     t.equal(code, EXIT.usage, args.join(' '));
@@ -82,6 +82,29 @@ test('--list prints every scenario', async (t) => {
   t.equal(code, EXIT.ok);
   t.match(stdout, /^kill-before-sync /m);
   t.match(stdout, /^role-kills /m);
+});
+
+test('a failed write to stdout is an error', { skip: !existsSync('/dev/full') }, async (t) => {
+  const full = openSync('/dev/full', 'w');
+  t.teardown(() => closeSync(full));
+  const { status, stderr } = spawnSync(process.execPath, [SIM, '--list'], {
+    stdio: ['ignore', full, 'pipe'],
+  });
+  t.not(status, EXIT.ok);
+  t.match(String(stderr), /ENOSPC/);
+});
+
+test('the exit status is set before a violation is printed, so a closed pipe cannot hide it', async (t) => {
+  const bug = named(PLANTED_BUGS, 'skipped-slot');
+  const { seed } = await hunt(bug, 500);
+  const events: unknown[] = [];
+  t.intercept(process.stdout, 'write', { value: () => events.push('write') > 0 });
+  await main(
+    ['--seed', String(seed), '--no-shrink'],
+    (plan) => simulate(plan, { parts: bug }),
+    (status) => events.push(status),
+  );
+  t.same(events.slice(0, 2), [EXIT.safety, 'write']);
 });
 
 /** Runs main() with a planted bug on a seed that exposes it, and returns the output. */
@@ -117,7 +140,7 @@ test('a safety violation exits with 1 and prints a shrunk run and the command th
   t.equal(code, EXIT.safety);
   t.match(stdout, /safety, agreement: /);
   judgeTrace(t, file);
-  const [, left, all] = /(\d+) of (\d+) operations are enough/.exec(stdout) ?? [];
+  const [, left, all] = /(\d+) of (\d+) operations reproduce it/.exec(stdout) ?? [];
   t.ok(Number(left) < Number(all), `${left} of ${all} operations are left`);
   t.match(
     stdout,

@@ -80,7 +80,7 @@ function validate({ operations }: History): void {
     const { start, end } = operation;
     if (missing !== undefined) throw malformed(`operation ${index} is ok, but has no ${missing}`);
     if (!Number.isFinite(start) || (end !== null && !(Number.isFinite(end) && end >= start))) {
-      throw malformed(`operation ${index} ends before it starts, or its times are no numbers`);
+      throw malformed(`operation ${index} ends before it starts, or its times are not numbers`);
     }
   });
 }

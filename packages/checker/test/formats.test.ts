@@ -77,20 +77,20 @@ test('the error for a malformed line gives the line number and the reason', (t) 
     [good.replace('"key":"k",', ''), /"key" is missing/],
     [good.replace('"k"', '7'), /"key" is neither a string nor null/],
     [good.replace('"k"', 'null'), /"key" is null/],
-    [good.replace('"k"', '"\\udc00"'), /"key" holds half a surrogate pair/],
+    [good.replace('"k"', '"\\udc00"'), /"key" contains a lone surrogate/],
     [good.replace('"key":"k"', '"keyBase64":"?"'), /"keyBase64" is not base64/],
     [good.replace('"client":"a"', '"client":{}'), /"client" is neither/],
-    [good.replace('"ok"', '"ok","revision":1.5'), /"revision" is not a whole number/],
+    [good.replace('"ok"', '"ok","revision":1.5'), /"revision" is not a non-negative integer/],
     [good.replace('"put"', '"get"').replace('"value":"1",', ''), /"value" is missing/],
     [good.replace('"put"', '"scan","prefix":"k"'), /"entries" is missing/],
     [good.replace('"put"', '"scan","prefix":"k","entries":[1]'), /an entry is not an object/],
     [good.replace('"put"', '"cas","expected":null'), /"swapped" is missing/],
     [good.replace('"put"', '"cas","expected":null,"swapped":1'), /"swapped" is neither true nor false/],
-    ['{"op":"history","baseRevision":1}', /a "history" line is not the first/],
+    ['{"op":"history","baseRevision":1}', /the "history" line must come first/],
     ['{"op":"final","key":"k","value":null}', /"replica" is neither/],
   ];
   const header = '{"op":"history","baseRevision":1}';
-  t.match(errorOf(`${header}\n${header}`), { line: 2, message: /a "history" line is not the first/ });
+  t.match(errorOf(`${header}\n${header}`), { line: 2, message: /the "history" line must come first/ });
   for (const [line, what] of bad) {
     const error = errorOf(`${good}\n\n${line}`);
     t.match(error, { code: 'HISTORY_MALFORMED', line: 3 }, line);
@@ -157,7 +157,7 @@ test("a log of Jepsen's etcd test is parsed", (t) => {
     { client: '4', start: 12, end: null, outcome: 'unknown', line: 12, op: 'put', key, value: '5' },
   ]);
   t.match(errorOf('INFO jepsen.util - 0 :invoke :read nil\nsomething else'), { line: 2 });
-  t.match(errorOf('INFO jepsen.util - 0 :ok :read 1'), { line: 1, message: /did not begin/ });
+  t.match(errorOf('INFO jepsen.util - 0 :ok :read 1'), { line: 1, message: /did not invoke/ });
   t.match(errorOf('INFO jepsen.util - 0 :invoke :cas 1'), { line: 1, message: /not \[from to\]/ });
   t.end();
 });

@@ -67,7 +67,7 @@ const anomalies: [string, Operation[], number[], RegExp][] = [
     'a stale read',
     [put('a', [0, 1], '1'), put('a', [2, 3], '2'), get('b', [4, 5], '1')],
     [0, 1, 2],
-    /found "1", although put "k" "2" .* was done before it began and after that was written/,
+    /found "1", although put "k" "2" .* overwrote that value before it began/,
   ],
   [
     'two reads that go back while a write is under way',
@@ -115,7 +115,7 @@ const anomalies: [string, Operation[], number[], RegExp][] = [
     'a swap that failed although the expected value was there',
     [put('a', [0, 1], '1'), cas('b', [2, 3], '1', '2', false)],
     [0, 1],
-    /found another value than "1"/,
+    /found a value other than "1"/,
   ],
   [
     'a swap that failed and was done anyway',
@@ -133,7 +133,7 @@ const anomalies: [string, Operation[], number[], RegExp][] = [
     'a delete that found a value although there was none',
     [del('b', [2, 3], 1)],
     [0],
-    /found another value than absent/,
+    /found a value other than absent/,
   ],
   [
     'a read of a value that was deleted before',
@@ -176,7 +176,7 @@ const anomalies: [string, Operation[], number[], RegExp][] = [
       get('c', [12, 13], 'yx'),
     ],
     [0, 1, 2, 3],
-    /no order explains all answers/,
+    /no order explains all responses/,
   ],
 ];
 
@@ -236,13 +236,10 @@ test('rejected: a prefix deletion that reports the wrong number of keys', (t) =>
     'two deletions at once',
   );
   const [violation] = judge([write('k1', [0, 1]), write('k2', [0, 1]), clear(1)]).violations;
-  t.match(
-    violation?.explanation,
-    /^delete-prefix "k"\* .* deleted 1, where at least 2 of 2 keys can have been there$/,
-  );
+  t.match(violation?.explanation, /^delete-prefix "k"\* .* deleted 1, but at least 2 of 2 keys existed$/);
   t.match(
     judge([clear(7)]).violations[0]?.explanation,
-    /deleted 7, where nobody ever named more than 0 keys$/,
+    /deleted 7, but the history has only 0 keys with that prefix$/,
   );
   t.equal(judge([write('k', [0, 1]), del('b', [2, 3], 2)]).verdict, 'violated', 'a delete concerns one key');
   t.end();

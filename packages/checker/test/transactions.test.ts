@@ -118,8 +118,8 @@ test('a read that sees half of a bank transfer is rejected, although each key is
       '3 operations on 2 keys: 3 ok, 0 failed, 0 unknown',
       'NOT LINEARIZABLE: 2 keys',
       '',
-      'Keys "a", "b": 3 operations in no order',
-      '  txn [get "a" -> "4", get "b" -> "5"] -> succeeded (client a, line 3) found values of "a", "b" that no order of the others leaves there at one moment',
+      'Keys "a", "b": 3 operations with no valid order',
+      '  txn [get "a" -> "4", get "b" -> "5"] -> succeeded (client a, line 3) found values of "a", "b" that no order of the other operations produces at the same time',
       '',
       '  a       |txn [put "a" "5", pu…| |txn if "a" = "5": [put "a" "4", …..',
       '  a                                           [txn [get "a" -> "4",…]',
@@ -260,8 +260,8 @@ test('transactions round-trip through JSON lines, and malformed ones are rejecte
     ['"op":"txn","succeeded":true,"success":[{"op":"cas","key":"a"}]}', /"op" is not one of get/],
     ['"op":"txn","succeeded":true,"success":[7]}', /an action is not an object/],
     ['"op":"txn","succeeded":true,"success":[],"results":[{}]}', /"results" has 1 of the 0 actions/],
-    ['"op":"add","key":"a","delta":1.5}', /"delta" is neither a whole number/],
-    ['"op":"add","key":"a","delta":"007"}', /"delta" is neither a whole number/],
+    ['"op":"add","key":"a","delta":1.5}', /"delta" is neither an integer/],
+    ['"op":"add","key":"a","delta":"007"}', /"delta" is neither an integer/],
   ];
   for (const [rest, what] of bad)
     t.throws(() => parseHistory(common + rest), { line: 1, message: what }, rest);

@@ -197,7 +197,7 @@ const HOSTILE = '<script>alert("x")</script>';
 
 t.test('the HTML report shows the counterexample and escapes untrusted text', (t) => {
   const page = reportPage([finished(), { ...setting, verdict: 'skipped', reason: HOSTILE }], HOSTILE);
-  t.match(page, /3 operations in no order/);
+  t.match(page, /3 operations with no valid order/);
   t.ok(page.includes('&#60;script&#62;alert(&#34;x&#34;)&#60;/script&#62;'), 'as text');
   t.notOk(page.includes('<script'), 'nothing of it is taken for HTML');
   t.match(page, /1 failed/);

@@ -51,7 +51,7 @@ test('a write that is missing from the final reads: exit 1, even if the history 
   const final = '{"op":"final","replica":"3","key":"k","value":null}\n';
   t.match(check(['-'], PUT + final), {
     status: 1,
-    stdout: /LINEARIZABLE, BUT WRONG[^]*writes lost: 1\n.*replica 3/,
+    stdout: /LINEARIZABLE, BUT WITH ANOMALIES[^]*writes lost: 1\n.*replica 3/,
   });
   t.end();
 });

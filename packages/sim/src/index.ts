@@ -5,12 +5,12 @@
  * - command/: the kvd-sim command, which runs seeds, shows progress and shrinks failures
  * - plan/: the plan that a seed determines, as data, and its random generation
  * - scenarios/: plans for specific situations, with their expected outcomes
- * - run/: a single run: its world, virtual clock, random number generator and journal
+ * - run/: a single run: its world, virtual clock, random number generator and event log
  * - machine/: a simulated machine with a disk and a kvd process
  * - network/: connections between replicas, and from clients to replicas
  * - workload/: clients, watchers, lock holders, and the cluster's operator
  * - faults/: fault injection, within the limits that the cluster tolerates
- * - judges/: the invariant checkers, which every run must satisfy
+ * - checkers/: the invariant checkers, which every run must satisfy
  * - reference/: a simple reference model of the data, which the checkers compare against
  * - bugs/: planted bugs, which test the checkers
  */
@@ -18,10 +18,10 @@ export { withRules } from './bugs/broken-cores.js';
 export { type Bug, wrap } from './bugs/bug.js';
 export { hunt, PLANTED_BUGS } from './bugs/index.js';
 export { REGRESSION_BUGS } from './bugs/regression-bugs.js';
-export { runSeeds } from './command/campaign.js';
+export { runSeeds } from './command/seed-runner.js';
 export { EXIT, main } from './command/main.js';
 export { lessonPlan } from './lessons/stage.js';
-export { ShownDisks, valueText } from './lessons/shown-disks.js';
+export { ShownDisks, valueText } from './lessons/disk-view.js';
 export type { Host } from './machine/host.js';
 export type { ReplicaOverrides } from './overrides.js';
 export { simulate, World } from './run/world.js';

@@ -13,7 +13,7 @@ import type { Batch } from '@kvd/replica';
 import { test } from 'tap';
 import { checkRead } from '../src/checkers/responses.js';
 import { checkSequenceNumbers } from '../src/checkers/sequence-numbers.js';
-import { Ledger } from '../src/checkers/ledger.js';
+import { Ledger } from '../src/checkers/client-guarantees.js';
 import { type StatesView, MonotonicReadChecker } from '../src/checkers/monotonic-reads.js';
 import { Reference } from '../src/reference/reference.js';
 import type { PlainRevision } from '../src/reference/versions.js';

@@ -4,8 +4,8 @@ import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
 import { test } from 'tap';
 import { History } from '../src/checkers/history.js';
-import { StateChecker } from '../src/checkers/states.js';
-import { ProtocolChecker } from '../src/checkers/votes.js';
+import { StateChecker } from '../src/checkers/state-machines.js';
+import { ProtocolChecker } from '../src/checkers/protocol.js';
 import { objects } from './support/objects.js';
 
 const identity = (replicaId: number, life = 'a'): Identity => ({
@@ -48,7 +48,7 @@ test('a value is chosen when a majority of the configured incarnations has it on
   t.throws(() => votes.onApplied(identity(1), 2, batch('x')), /no quorum/, 'a repeated vote counts once');
   votes.onWritten(identity(3), write(entry(2, ballot(1), batch('x'))), 0);
   votes.onApplied(identity(1), 2, batch('x'));
-  t.throws(() => votes.onApplied(identity(2), 2, batch('y')), /chosen was/);
+  t.throws(() => votes.onApplied(identity(2), 2, batch('y')), /, but .* was chosen/);
   t.end();
 });
 
@@ -364,7 +364,7 @@ test('a linearizable history passes', (t) => {
 test('a history that is not linearizable fails', (t) => {
   t.throws(judge(['put', 'a', '1', 1], ['get', 'a', null, 0]), /comes before/, 'a stale read');
   objects(t, 'linearizability', judge(['put', 'a', '1', 1], ['get', 'a', null, 1]), 'a lost write');
-  t.throws(judge(['put', 'a', '1', 0, 'failed'], ['get', 'a', '1', 1]), /failed for certain/);
+  t.throws(judge(['put', 'a', '1', 0, 'failed'], ['get', 'a', '1', 1]), /definitely failed/);
   objects(t, 'linearizability', judge(['get', 'a', '7', 1]));
   t.throws(judge(['put', 'a', '1', 2], ['put', 'b', '2', 2]), /comes before/, 'a revision used twice');
   objects(

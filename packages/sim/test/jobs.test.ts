@@ -15,7 +15,7 @@ import {
 import { type Batch, encodeBatch } from '@kvd/replica';
 import { createMemoryState, DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import t from 'tap';
-import { text } from '../src/reference/plain-txn.js';
+import { text } from '../src/reference/txn-model.js';
 import { Reference } from '../src/reference/reference.js';
 import { Random } from '../src/run/random.js';
 

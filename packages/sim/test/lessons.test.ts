@@ -56,7 +56,7 @@ for (const lesson of LESSONS) {
   test(`“${lesson.title}”: the lesson fails on replicas with a planted bug`, async (t) => {
     const bug = PLANTED_BUGS.find(({ name }) => name === UNTRUE_WITH[lesson.name]);
     if (bug === undefined) throw new Error('no bug is named');
-    await t.rejects(narrateLesson(lesson, bug), /not true|right answers|never came about/);
+    await t.rejects(narrateLesson(lesson, bug), /not true|right answers|timed out waiting/);
   });
 }
 
@@ -67,8 +67,11 @@ test("a lesson's sentence may consist only of verified facts", async (t) => {
   t.equal(story.moments[0]?.sentence, 'Replica 1 leads with ballot 1.1.');
   t.throws(() => story.tell((f) => said`${f.leads(2)}.`), /not true that replica 2 leads/);
   t.throws(() => story.tell((f) => said`${f.died(1)}.`), /not true that replica 1 dies/);
-  t.throws(() => story.tell((f) => said`${f.leads(1)}, and replica 2 leads, too.`), /is no fact/);
-  t.throws(() => story.tell((f) => said`${f.leads(1)}.`, 'Replica 2 follows.'), /speaks of what happens/);
+  t.throws(() => story.tell((f) => said`${f.leads(1)}, and replica 2 leads, too.`), /is not a verified fact/);
+  t.throws(
+    () => story.tell((f) => said`${f.leads(1)}.`, 'Replica 2 follows.'),
+    /must not mention a specific/,
+  );
   story.tell((f) => said`${f.leads(1)}.`, '', {
     text: 'Who will lead?',
     answers: { 'Replica 1': (f) => f.leads(1), 'The same one': (f) => f.leads(1) },

@@ -8,7 +8,7 @@ import { VirtualClock } from '../src/run/clock.js';
 import { randomPlan } from '../src/plan/generate.js';
 import { Network } from '../src/network/network.js';
 import type { NetworkNode } from '../src/network/network-node.js';
-import { RunJournal } from '../src/run/journal.js';
+import { RunJournal } from '../src/run/event-log.js';
 import { formatIndices, parseOptions } from '../src/command/options.js';
 import { type Plan, select } from '../src/plan/plan.js';
 import { Progress } from '../src/command/progress.js';
@@ -276,6 +276,6 @@ test('progress is printed as a plain line when there is no terminal', (t) => {
   plain.add(null);
   plain.add('safety');
   plain.end();
-  t.match(lines.join(''), /^2 of 2 seeds, [\d.]+ a second, 1 unsafe, 0 did not come round\n$/);
+  t.match(lines.join(''), /^2 of 2 seeds, [\d.]+ per second, 1 safety violations, 0 liveness violations\n$/);
   t.end();
 });

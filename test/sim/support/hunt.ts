@@ -16,6 +16,6 @@ export function mustBeFound(t: Test, bug: Bug): void {
     );
     t.comment(`${violation?.rule}: ${violation?.message}`);
     t.ok(seed !== null, `found within ${SEEDS_MAX} seeds`);
-    t.not(violation?.rule, 'exception', 'found by a judge, not by a crash of the planted code');
+    t.not(violation?.rule, 'exception', 'found by an invariant checker, not by a crash of the planted code');
   });
 }

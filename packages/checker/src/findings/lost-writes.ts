@@ -98,7 +98,7 @@ function checkSum(
   }
   if (lowest <= held && held <= highest) return;
   const range = lowest === highest ? lowest : `from ${lowest} to ${highest}`;
-  const explanation = `replica ${read.replica} holds ${held} under ${shown(read.key)} in the end, but what was added comes to ${range}`;
+  const explanation = `replica ${read.replica} holds ${held} under ${shown(read.key)} in the end, but the increments add up to ${range}`;
   findings.add('sum-wrong', read.key, [], explanation);
 }
 

@@ -41,7 +41,7 @@ export function checkRepeated(history: History): Findings {
       // A smaller revision is a different anomaly, not a duplicate. revisions.ts detects it.
       if (modRevision <= revision) continue;
       told.add(writer);
-      const from = first === undefined ? 'its writer was answered' : `${first.name()} found`;
+      const from = first === undefined ? 'its write returned' : `${first.name()} found`;
       tookEffectTwice(
         writer,
         [first?.index ?? index, index],
@@ -115,7 +115,7 @@ export function checkRepeated(history: History): Findings {
     report(
       null,
       [],
-      `revisions ${base + 1} to ${highest} are ${highest - base} mutations, but only ${asked} can have taken one`,
+      `revisions ${base + 1} to ${highest} are ${highest - base} mutations, but only ${asked} can have created a revision`,
     );
   }
 

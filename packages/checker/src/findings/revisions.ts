@@ -78,7 +78,7 @@ export function checkRevisions(history: History): Findings {
       if (before === undefined || revision > before.revision) continue;
       // Two operations that were assigned the same revision are reported by `checkShared()`.
       if (revision === before.revision && (!took || before.took)) continue;
-      const explanation = `${name(index)} has revision ${revision}, but ${name(before.index)}, over before it began, has ${before.revision}`;
+      const explanation = `${name(index)} has revision ${revision}, but ${name(before.index)}, which ended before it began, has ${before.revision}`;
       findings.add('revision-went-back', key, [before.index, index], explanation);
     }
   }
@@ -110,7 +110,7 @@ export function checkRevisions(history: History): Findings {
       } else if (writer?.revision !== undefined && writer.revision !== modRevision) {
         report(
           writer.index,
-          `${shown(value)} at revision ${modRevision}, but ${name(writer.index)} was answered ${writer.revision}`,
+          `${shown(value)} at revision ${modRevision}, but ${name(writer.index)} returned revision ${writer.revision}`,
         );
       }
       const first = getOrCreate(firstReadings, `${modRevision} ${key}`, () => reading);

@@ -62,11 +62,11 @@ class Reader {
       if (character === '"') return this.text.slice(start, ++this.offset);
       if (character === '\\') this.offset++;
     }
-    throw malformed('a string does not end');
+    throw malformed('unterminated string');
   }
 
   value(token: string | undefined, depth: number): Edn {
-    if (token === undefined) throw malformed('it ends too early');
+    if (token === undefined) throw malformed('unexpected end of input');
     if (depth > NESTING_MAX) throw malformed('nested too deeply');
     if (token === '{') return mapOf(this.sequence('}', depth));
     if (token === '[') return this.sequence(']', depth);
@@ -86,7 +86,7 @@ class Reader {
 }
 
 function mapOf(items: readonly Edn[]): Edn {
-  if (items.length % 2 === 1) throw malformed('a map with a key that has no value');
+  if (items.length % 2 === 1) throw malformed('a map key has no value');
   const map = new Map<Edn, Edn>();
   for (let i = 0; i < items.length; i += 2) map.set(items[i] ?? null, items[i + 1] ?? null);
   return map;

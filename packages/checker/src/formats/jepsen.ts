@@ -50,7 +50,7 @@ export function parseJepsenLine(text: string): Event | undefined {
   const type = TYPES.get(typeName);
   const f = FUNCTIONS.get(functionName);
   if (type === undefined || f === undefined || !/^\d+$/.test(process)) {
-    throw malformed('not a line "jepsen.util - PROCESS :TYPE :OPERATION VALUE"');
+    throw malformed('expected a line "jepsen.util - PROCESS :TYPE :OPERATION VALUE"');
   }
   const value = parseEdn(argument);
   // A failed cas that lists its values was executed. Any other failure or timeout has a reason in place of the values.
@@ -62,7 +62,7 @@ export function parseJepsenLine(text: string): Event | undefined {
 /** Parses a line with an EDN map. Returns undefined for an action of the nemesis. */
 export function parseEdnLine(text: string): Event | undefined {
   const map = parseEdn(text);
-  if (!(map instanceof Map)) throw malformed('not a map {:process …, :type …, :f …, :value …}');
+  if (!(map instanceof Map)) throw malformed('expected a map {:process …, :type …, :f …, :value …}');
   const process = map.get(':process');
   if (process === ':nemesis') return undefined;
   const type = TYPES.get(map.get(':type'));
@@ -129,7 +129,7 @@ export class EventsReader {
     }
     const begun = this.underWay.get(process);
     if (begun?.event.f !== f || begun.event.key !== key) {
-      throw malformed(`process ${process} ends a ${f} that it did not begin`);
+      throw malformed(`process ${process} completes a ${f} that it did not invoke`);
     }
     this.underWay.delete(process);
     this.operations[begun.index] = {

@@ -64,7 +64,7 @@ export class JsonLinesReader {
     else {
       const isFirst = this.header === undefined && this.operations.length + this.finals.length === 0;
       this.header = read(from, { initial: value, baseRevision: count });
-      if (!isFirst) throw malformed('a "history" line is not the first');
+      if (!isFirst) throw malformed('the "history" line must come first');
     }
   }
 }
@@ -134,7 +134,9 @@ const value: Field = (from, name) => {
   }
   if (field === undefined || field === null) return field;
   if (typeof field !== 'string') refuse(name, 'is neither a string nor null');
-  return isPlain(field) ? field : refuse(name, `holds half a surrogate pair; bytes go into "${base64Name}"`);
+  return isPlain(field)
+    ? field
+    : refuse(name, `contains a lone surrogate; use "${base64Name}" for binary data`);
 };
 const valueOrNull = required(value);
 const text: Field = (from, name) => valueOrNull(from, name) ?? refuse(name, 'is null');
@@ -145,7 +147,7 @@ const flag = checked(
 );
 const count = checked(
   (field) => field === undefined || (Number.isSafeInteger(field) && Number(field) >= 0),
-  'is not a whole number',
+  'is not a non-negative integer',
 );
 
 /** The name of a client or a replica. */
@@ -159,7 +161,7 @@ const participantName: Field = (from, name) => {
 const decimal: Field = (from, name) => {
   const field = from[name];
   const isInteger = typeof field === 'string' ? integerOf(field) !== undefined : Number.isSafeInteger(field);
-  return isInteger ? String(field) : refuse(name, 'is neither a whole number nor the text of one');
+  return isInteger ? String(field) : refuse(name, 'is neither an integer nor a decimal string');
 };
 
 const FOUND = { value, modRevision: count, version: count };

@@ -34,7 +34,7 @@ export class HistoryParser {
    * @throws HistoryError when there was no operation
    */
   finish(): History {
-    if (this.reader === undefined) throw malformed('there is no operation in it');
+    if (this.reader === undefined) throw malformed('the history contains no operations');
     return this.reader.history;
   }
 }

@@ -65,7 +65,7 @@ export class HistoryRecorder {
    */
   complete(id: number, completion: Completion): void {
     const invocation = this.underWay.get(id);
-    if (invocation === undefined) throw malformed(`operation ${id} is not under way`);
+    if (invocation === undefined) throw malformed(`operation ${id} is not in flight`);
     const { client, call, start } = invocation;
     // `completion` comes from the caller and must not overwrite the request fields, so `call` is spread again at the
     // end.

@@ -26,12 +26,13 @@ export function explain(
     const why = explainImpossibleRead(history, at(keys, culprit.key), others, culprit);
     if (why !== undefined) return `${subject} found ${why}`;
   }
-  if (!isLastToBlame) return `no order explains all answers, the last of them to ${subject}`;
+  if (!isLastToBlame) return `no order explains all responses, the last of which is to ${subject}`;
   const among = distinct(
     culprits.flatMap(({ key, requires }) => (requires === undefined ? [] : shown(at(keys, key)))),
   );
-  if (among.length < 2) return `no order explains all answers; without ${subject} the others can be ordered`;
-  return `${subject} found values of ${among.join(', ')} that no order of the others leaves there at one moment`;
+  if (among.length < 2)
+    return `no order explains all responses; without ${subject} the others can be ordered`;
+  return `${subject} found values of ${among.join(', ')} that no order of the other operations produces at the same time`;
 }
 
 /** Describes what the culprit found under the counterexample's only key, and why that is impossible. */
@@ -46,13 +47,13 @@ function explainImpossibleRead(
   if (value === undefined) {
     return excludes === undefined
       ? undefined
-      : `another value than ${shown(excludes)}, which no order of the others leaves it`;
+      : `a value other than ${shown(excludes)}, which no order of the other operations produces`;
   }
   if (others.some(({ appends }) => appends !== undefined)) {
     // The culprit should have read an append if no step can have overwritten it.
     if (others.some(({ sets }) => sets !== undefined)) return undefined;
     const missed = others.find(({ appends, end }) => appends && end < start && !value?.includes(appends));
-    return missed && `nothing of ${name(missed)}, which was done before it began`;
+    return missed && `nothing of ${name(missed)}, which completed before it began`;
   }
   const sources = others.filter(({ sets }) => sets === value);
   if (sources.length === 0 && value !== initialOf(history)) {
@@ -70,8 +71,8 @@ function explainImpossibleRead(
   const between = others.filter((use) => written < use.start && use.end < start);
   const overwriter = between.find(({ sets = value }) => sets !== value);
   if (overwriter !== undefined)
-    return `${shown(value)}, although ${name(overwriter)} was done before it began and after that was written`;
+    return `${shown(value)}, although ${name(overwriter)} overwrote that value before it began`;
   const reader = between.find(({ requires = value }) => requires !== value);
-  if (reader === undefined) return `${shown(value)}, which no order of the others leaves there`;
+  if (reader === undefined) return `${shown(value)}, which no order of the other operations produces`;
   return `${shown(value)}, although ${name(reader)} before it had already found ${shown(reader.requires ?? null)}`;
 }

@@ -55,11 +55,14 @@ function checkDeletedCount(
   { keysUnder }: Partition,
 ): ResponseDefect | undefined {
   if (action.op === 'delete' && deleted > 1)
-    return { key: action.key, what: `deleted ${deleted}, where there is one key` };
+    return { key: action.key, what: `deleted ${deleted}, but it names only one key` };
   if (action.op !== 'delete-prefix') return undefined;
   const count = keysUnder(action.prefix).length;
   if (deleted <= count) return undefined;
-  return { key: action.prefix, what: `deleted ${deleted}, where nobody ever named more than ${count} keys` };
+  return {
+    key: action.prefix,
+    what: `deleted ${deleted}, but the history has only ${count} keys with that prefix`,
+  };
 }
 
 /**
@@ -106,7 +109,7 @@ function findWrongCounts(history: History, { lone, keysUnder }: Partition): Inva
     return {
       operation: index,
       key: prefix,
-      what: `deleted ${deleted}, where ${bound} of ${keys.length} keys can have been there`,
+      what: `deleted ${deleted}, but ${bound} of ${keys.length} keys existed`,
     };
   });
 }

@@ -79,7 +79,7 @@ const MINIMIZE_STEPS = 10_000_000;
 const MINIMIZE_TRIAL_STEPS = 30_000;
 /** The clock is read only once in this many steps. */
 const STEPS_PER_CLOCK_CHECK = 16;
-const NOT_MINIMAL = 'no order explains all answers; there was no time to find out which of them are to blame';
+const NOT_MINIMAL = 'no order explains all responses; minimizing the counterexample exceeded its budget';
 
 /**
  * A partition that cannot be linearized. `show` computes its counterexample, using the given fraction of the
@@ -102,7 +102,7 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     violationsMax = VIOLATIONS_MAX,
   } = options;
   if (options.timeLimitMs !== undefined && options.now === undefined)
-    throw new TypeError('timeLimitMs needs a clock: now');
+    throw new TypeError('the option timeLimitMs requires the option now');
   const untilMs = now() + timeLimitMs;
   const split = partition(history);
   const violated = findInvalidResponses(history, split).map((wrong): ViolatedGroup => {
@@ -176,7 +176,7 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     const reach =
       notReached === undefined
         ? ''
-        : `, but no order comes past the end of ${nameOperation(history, culprit)}`;
+        : `, but no order gets past the end of ${nameOperation(history, culprit)}`;
     return {
       key: concerned[0] ?? '',
       keys: concerned,

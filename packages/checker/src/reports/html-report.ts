@@ -84,7 +84,7 @@ export function violationHtml(recorded: History, violation: Violation): string {
 <p>${escapeHtml(violation.explanation)}.</p>
 ${chart(makeTimeline(history, violation, listed, contextOf(history, violation, CONTEXT_MAX)), violation)}
 <p class="legend">
-<span class="swatch culprit"></span> cannot be answered so after
+<span class="swatch culprit"></span> has a response that is impossible after
 <span class="swatch piece"></span> these;
 <span class="swatch context"></span> other operations on the key at that time.
 Columns are starts and ends in their order, not to scale. An open right end: it never ended, or not in time to matter.
@@ -99,7 +99,8 @@ ${rows.join('\n')}
 function verdictHtml({ verdict, linearizability }: HistoryReport): string {
   const words = {
     ok: 'Linearizable',
-    violated: linearizability.verdict === 'violated' ? 'Not linearizable' : 'Linearizable, but wrong',
+    violated:
+      linearizability.verdict === 'violated' ? 'Not linearizable' : 'Linearizable, but with anomalies',
     undecided: 'Undecided',
   };
   return `<p class="verdict ${verdict}">${words[verdict]}</p>`;
@@ -119,7 +120,7 @@ function countsHtml({ linearizability, ...report }: HistoryReport): string {
     fault('keys undecided', linearizability.undecidedKeys.length),
     fault('acknowledged writes lost', report.lost.count),
     fault('operations applied twice', report.repeated.count),
-    fault('revisions that do not fit', report.revisions.count),
+    fault('inconsistent revisions', report.revisions.count),
   ];
   return `<dl class="counts">${cells.join('')}</dl>`;
 }
@@ -189,7 +190,9 @@ function details({ operation, index }: Bar, violation: Violation): string {
   if ('revision' in operation) lines.push(`revision ${operation.revision}`);
   if ('modRevision' in operation) lines.push(`modRevision ${operation.modRevision}`);
   if (operation.error !== undefined) lines.push(operation.error);
-  return [...lines, ...notesOn(operation, index, violation, 'had not ended yet when it matters')].join('\n');
+  return [...lines, ...notesOn(operation, index, violation, 'was still in flight at the violation')].join(
+    '\n',
+  );
 }
 
 /** The beginning of `text` that fits into `width` pixels. */

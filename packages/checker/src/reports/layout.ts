@@ -19,13 +19,13 @@ export function findingsOf({
   return [
     { ...lost, title: 'Acknowledged writes lost' },
     { ...repeated, title: 'Operations applied twice' },
-    { ...revisions, title: 'Revisions that do not fit' },
+    { ...revisions, title: 'Inconsistent revisions' },
   ].filter(({ count }) => count > 0);
 }
 
 export function headingOf({ keys, operations: { length }, minimal }: Violation): string {
-  const size = length === 1 ? 'one operation that cannot be' : `${length} operations in no order`;
-  return `${describeKeys(keys)}: ${size}${minimal ? '' : ', perhaps more than it takes'}`;
+  const size = length === 1 ? 'one impossible operation' : `${length} operations with no valid order`;
+  return `${describeKeys(keys)}: ${size}${minimal ? '' : ', possibly not minimal'}`;
 }
 
 /** Returns notes for an operation that the violation treats differently from its recorded response. */

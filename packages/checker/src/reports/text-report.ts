@@ -42,7 +42,7 @@ function verdictLine({ linearizability, verdict }: HistoryReport): string {
     case 'undecided':
       return `UNDECIDED within the limit on ${plural(undecidedKeys.length, 'key')}, linearizable on all others`;
     case 'linearizable':
-      return verdict === 'ok' ? 'LINEARIZABLE' : 'LINEARIZABLE, BUT WRONG: see below';
+      return verdict === 'ok' ? 'LINEARIZABLE' : 'LINEARIZABLE, BUT WITH ANOMALIES: see below';
   }
 }
 

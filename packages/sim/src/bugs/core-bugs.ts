@@ -28,7 +28,7 @@ export const CORE_BUGS: readonly Bug[] = [
   smallQuorum('small-quorum-even', 4),
   {
     name: 'lowest-ballot',
-    title: 'phase 1 takes over the value of the lowest ballot reported',
+    title: 'phase 1 adopts the value with the lowest reported ballot',
     replicas: 3,
     scenario: 'two-leaders',
     seed: 5,
@@ -43,13 +43,13 @@ export const CORE_BUGS: readonly Bug[] = [
   },
   {
     name: 'foreign-chosen-through',
-    title: "a follower trusts chosenThrough for entries of another ballot than the leader's",
+    title: "a follower trusts chosenThrough for entries from a ballot other than the leader's",
     seed: 15,
     ...withRules({ isWhatWasChosen: () => true }),
   },
   {
     name: 'reused-ballot',
-    title: 'a proposer uses its last ballot again, also after a crash',
+    title: 'a proposer reuses its last ballot, even after a crash',
     scenario: 'witness-and-snapshots',
     seed: 4,
     ...withRules({
@@ -59,7 +59,7 @@ export const CORE_BUGS: readonly Bug[] = [
   },
   {
     name: 'wiped-vote',
-    title: 'votes are told apart by replica only, so a replica that lost its disk goes on voting',
+    title: 'votes are counted by replica id, not incarnation, so a replica that lost its disk still votes',
     seed: 5,
     ...withCore(DiskBlindCore),
   },
@@ -71,7 +71,7 @@ export const CORE_BUGS: readonly Bug[] = [
   },
   {
     name: 'read-without-round',
-    title: 'a leader answers reads without asking whether anybody promised more',
+    title: 'a leader serves reads without a read round',
     seed: 15,
     ...withCore(UnconfirmedReadCore),
   },
@@ -83,19 +83,19 @@ export const CORE_BUGS: readonly Bug[] = [
   },
   {
     name: 'accept-below-promise',
-    title: 'an acceptor accepts below what it promised',
+    title: 'an acceptor accepts a ballot lower than its promise',
     seed: 7,
     ...withRules({ mayAccept: () => true }),
   },
   {
     name: 'promise-hides-entries',
-    title: 'a promise leaves out the last entry that its acceptor accepted',
+    title: 'a promise omits the last accepted entry',
     seed: 34,
     ...withCore(HidingCore),
   },
   {
     name: 'marker-blind',
-    title: 'nobody notices that the marker of a replica is lower than before',
+    title: 'peers ignore a decrease in the write marker of a replica',
     scenario: 'rolled-back-directory',
     ...withMappedInput((input) =>
       'marker' in input && 'from' in input ? { ...input, marker: Number.MAX_SAFE_INTEGER } : input,

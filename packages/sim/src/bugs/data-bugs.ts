@@ -42,7 +42,7 @@ function compactingThrough(through: (state: StateInternals) => number): ReplicaO
 export const DATA_BUGS: readonly Bug[] = [
   {
     name: 'overtaken-batch-counts',
-    title: 'the batch of an overtaken leader is carried out if it is chosen later',
+    title: 'the batch of a superseded leader takes effect if it is chosen later',
     scenario: 'two-leaders',
     seed: 7,
     ...inClass(
@@ -53,7 +53,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'wall-clock-leases',
-    title: "leases end by the leader's wall clock",
+    title: "leases expire by the leader's wall clock",
     scenario,
     replica: (replica) => {
       let leaderMs = 0;
@@ -66,7 +66,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'expire-unseen',
-    title: 'apply ends the leases that the leader names without checking that they are due',
+    title: 'apply expires the leases that the leader lists without checking their expiry time',
     scenario,
     ...inClass(leaseCommandsOf, 'expire', (expireLease, { model }) => (...args) => {
       const { clusterMs } = model;
@@ -78,7 +78,7 @@ export const DATA_BUGS: readonly Bug[] = [
   // Neither watch bug affects history reads that request previous values.
   {
     name: 'watch-changeover',
-    title: 'a watcher that has read the history goes on with new events, and misses those between',
+    title: 'a watcher misses events when it switches from the history to live events',
     scenario,
     seed: 35,
     state: (state) =>
@@ -112,7 +112,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'all-go-with-programs',
-    title: 'where the history of programs is compacted, that of all keys is',
+    title: 'compacting the system keyspace compacts all keys',
     scenario,
     seed: 17,
     ...compactingThrough(({ diskHead }) =>
@@ -121,7 +121,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'half-an-answer',
-    title: 'a range with keys of programs and others is read where only the others have a history',
+    title: 'a range is read at a revision for which its system keys are already compacted',
     scenario,
     ...inClass(
       modelOf,
@@ -132,7 +132,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'snapshot-without-history',
-    title: 'a snapshot leaves out the history',
+    title: 'a snapshot omits the history',
     scenario,
     state: (state) => {
       let installed = 0;
@@ -162,20 +162,20 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'snapshot-without-leases',
-    title: 'a snapshot leaves out the leases',
+    title: 'a snapshot omits the leases',
     scenario,
     state: (state) => afterInstall(state, () => modelOf(state).leases.leases.clear()),
   },
   {
     name: 'snapshot-without-numbers',
-    title: 'a snapshot leaves out the last numbers of journals and queues',
+    title: 'a snapshot omits the last sequence numbers of journals and queues',
     scenario,
     seed: 42,
     state: (state) => afterInstall(state, () => modelOf(state).journals.journals.clear()),
   },
   {
     name: 'txn-not-kept',
-    title: 'the result of a transaction is not kept, so a retry does it again',
+    title: 'the result of a transaction is not stored, so a retry applies it again',
     scenario,
     ...inClass(onceOf, 'mutateOnce', (mutateOnce, once) => (command, ...rest) => {
       const result = mutateOnce(command, ...rest);
@@ -185,7 +185,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'outcome-without-fence',
-    title: 'an operation that is reported as never done is not fenced',
+    title: 'an operation that is reported as never applied is not fenced',
     scenario,
     seed: 35,
     ...inClass(onceOf, 'outcome', (outcome, once) => (session, sequence, ...rest) => {
@@ -196,7 +196,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'partial-txn',
-    title: 'a transaction that fails does the operations before the one that failed',
+    title: 'a failed transaction applies the operations before the failing one',
     scenario,
     seed: 25,
     ...inClass(kvCommandsOf, 'txn', (txn) => (command, ...rest) => {
@@ -211,7 +211,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'levels-ignored',
-    title: 'a command is proposed and applied though not every member understands it',
+    title: 'a command is proposed and applied although not every member supports it',
     replicas: 3,
     scenario: 'rolling-upgrade',
     replica: ({ levels }) => {
@@ -221,7 +221,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'judged-only-by-leader',
-    title: 'rights are judged when a command is proposed, and not when it is applied',
+    title: 'permissions are checked when a command is proposed, but not when it is applied',
     scenario: 'rights',
     ...inClass(
       (state: KvState) => modelOf(state).judge,
@@ -231,7 +231,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'range-compared-in-part',
-    title: 'a compare of a range looks at the first key alone',
+    title: 'a range compare checks only the first key',
     scenario,
     seed: 13,
     ...inClass(kvCommandsOf, 'liveKeysResolver', (live) => (...args) => {
@@ -245,7 +245,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'lease-taken-over',
-    title: 'a client gets a lease with the id that it chose, though somebody has it',
+    title: 'a lease is granted with a client-chosen id that is already in use',
     scenario,
     seed: 9,
     ...inClass(leaseCommandsOf, 'grant', (grantLease, { model }) => (command, ...rest) => {
@@ -256,7 +256,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'number-given-twice',
-    title: 'a journal whose entries are deleted begins anew',
+    title: 'a journal restarts its sequence numbers when its entries are deleted',
     scenario,
     seed: 16,
     ...inClass(
@@ -279,7 +279,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'answer-before-apply',
-    title: "a follower passes on the leader's answer before it has applied what that speaks of",
+    title: "a follower relays the leader's response before it has applied the command",
     replicas: 3,
     replica: ({ requests }) => {
       requests.told.add = (pending) => pending.tellKnown();
@@ -287,7 +287,7 @@ export const DATA_BUGS: readonly Bug[] = [
   },
   {
     name: 'now-of-its-own',
-    title: 'a watch from now on begins where the replica itself is',
+    title: 'a watch from the current revision starts at the local revision of the replica',
     replicas: 3,
     replica: ({ own }) => {
       own.askNow = (_, answer) => answer({ type: 'not-asked' });

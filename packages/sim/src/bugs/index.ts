@@ -13,7 +13,7 @@ import { MEMBER_BUGS } from './member-bugs.js';
 import { QUOTA_BUGS } from './quota-bugs.js';
 import { SENDER_BUGS } from './sender-bugs.js';
 import { STORAGE_BUGS } from './storage-bugs.js';
-import { WRITE_AHEAD_BUGS } from './write-ahead-bugs.js';
+import { WRITE_AHEAD_BUGS } from './wal-bugs.js';
 
 /** The bugs that the simulator must detect. */
 export const PLANTED_BUGS: readonly Bug[] = [

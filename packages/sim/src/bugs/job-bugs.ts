@@ -40,7 +40,7 @@ const scenario = 'data-model';
 export const JOB_BUGS: readonly Bug[] = [
   {
     name: 'job-given-twice',
-    title: 'the job of a busy worker is given to an idle one, too',
+    title: 'the job of a busy worker is also dispatched to an idle worker',
     scenario,
     seed: 5,
     ...inClass(dispatcherOf, 'takeBack', (takeBack, dealer) => (draft, queue, ...rest) => {
@@ -54,14 +54,14 @@ export const JOB_BUGS: readonly Bug[] = [
   },
   {
     name: 'job-forgotten',
-    title: 'the jobs of a worker that is gone stay with it',
+    title: 'the jobs of a dead worker are never requeued',
     scenario,
     seed: 9,
     ...inClass(dispatcherOf, 'takeBack', () => () => undefined),
   },
   {
     name: 'priority-turned-round',
-    title: 'the last job that waits goes first',
+    title: 'the last waiting job is dispatched first',
     scenario,
     seed: 5,
     ...inClass(dispatcherOf, 'deal', (deal) => (draft, queue, ...rest) => {
@@ -76,7 +76,7 @@ export const JOB_BUGS: readonly Bug[] = [
   },
   {
     name: 'limit-exceeded',
-    title: 'the limit of a queue counts each revision by itself',
+    title: 'the rate limit of a queue is reset with every revision',
     scenario,
     seed: 5,
     ...inClass(dispatcherOf, 'deal', (deal) => (draft, queue, ...rest) => {
@@ -86,7 +86,7 @@ export const JOB_BUGS: readonly Bug[] = [
   },
   {
     name: 'schedule-missed',
-    title: 'a schedule moves on without adding its job',
+    title: 'a schedule advances without adding its job',
     scenario,
     seed: 3,
     ...inClass(dispatcherOf, 'settle', (settle) => (changes, ...rest) => {
@@ -96,14 +96,14 @@ export const JOB_BUGS: readonly Bug[] = [
   },
   {
     name: 'unstarted-attempt-counted',
-    title: 'a job that its worker never started loses an attempt when the worker is gone',
+    title: 'a job that its worker never started loses an attempt when the worker dies',
     scenario,
     seed: 5,
     ...inClass(dispatcherOf, 'requeue', (requeue) => (draft, queue, id) => requeue(draft, queue, id, true)),
   },
   {
     name: 'neighbour-blamed',
-    title: 'every job of a worker that is gone is treated as if it had run alone',
+    title: 'every job of a dead worker is treated as if it had run alone',
     scenario,
     seed: 5,
     ...inClass(

@@ -46,21 +46,21 @@ function forgetInstalls({ driver }: Replica): void {
 export const MEMBER_BUGS: readonly Bug[] = [
   {
     name: 'in-force-at-once',
-    title: 'a configuration governs the slots after its own, and not those alpha slots later',
+    title: 'a configuration takes effect in the next slot instead of alpha slots later',
     replicas: 3,
     scenario: 'members-come-and-go',
     ...withHistory((history) => wrap(history, 'at', (at) => (slot) => at(slot + history.alpha - 1))),
   },
   {
     name: 'old-quorum',
-    title: 'votes are counted by the configuration before the one that is in force',
+    title: 'votes are counted by the previous configuration',
     replicas: 3,
     scenario: 'members-come-and-go',
     ...withRules({ countedBy: configurationBefore }),
   },
   {
     name: 'lost-addresses',
-    title: 'a replica looks for members only where the log has them',
+    title: 'a replica dials members only at the addresses in the log',
     replicas: 3,
     scenario: 'moved',
     replica: ({ neighbours }) =>
@@ -76,7 +76,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
   },
   {
     name: 'early-readmission',
-    title: 'a replica that lost its disk is admitted again before it has caught up',
+    title: 'a replica that lost its disk is readmitted before it has caught up',
     replicas: 3,
     scenario: 'slow-newcomer',
     replica: ({ membership }) => {
@@ -85,7 +85,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
   },
   {
     name: 'old-incarnation-counts',
-    title: 'after a replica was admitted again the votes of its old disk count on',
+    title: 'the votes of an old incarnation still count after the replica is readmitted',
     replicas: 3,
     scenario: 'old-disk-returns',
     ...withCore(DiskBlindCore),
@@ -99,7 +99,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
   },
   {
     name: 'witness-cuts-too-far',
-    title: 'a witness cuts its log above what every data voter holds',
+    title: 'a witness truncates its log beyond what every data voter holds',
     replicas: 3,
     scenario: 'witness-holds-the-rest',
     replica: ({ options, keeper }) => {
@@ -108,7 +108,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
   },
   {
     name: 'witness-skips-too-far',
-    title: 'a witness that lags skips to the last slot of the sender, and not to where the log is cut',
+    title: 'a lagging witness skips to the last slot of the sender instead of its truncation point',
     replicas: 5,
     scenario: 'witness-far-behind',
     replica: ({ driver, keeper }) =>
@@ -121,7 +121,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
   },
   {
     name: 'witness-skips-installed',
-    title: 'a witness that lags skips to where a log was cut by a snapshot',
+    title: 'a lagging witness skips to where a snapshot truncated the log of a peer',
     replicas: 7,
     scenario: 'witness-far-behind',
     seed: 66,
@@ -141,7 +141,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
   // Skips phase 1 with the voters of a new configuration, so their promises and accepted values are unknown. (S11)
   {
     name: 'unasked-voters',
-    title: 'a leader proposes in the slots of a new configuration without promises of its prepare quorum',
+    title: 'a leader proposes in the slots of a new configuration without promises from its prepare quorum',
     replicas: 3,
     scenario: 'quorums-change',
     seed: 54,
@@ -149,7 +149,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
   },
   {
     name: 'stranger-probes',
-    title: 'a replica that is no voter probes',
+    title: 'a replica that is not a voter sends probes',
     scenario: 'leader-wiped',
     seed: 3,
     ...withRules({ mayLead: () => true }),
@@ -177,8 +177,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
   },
   {
     name: 'cut-forgets-members',
-    title:
-      'a log that is cut keeps only the last configuration below the cut, and not those of the last alpha slots',
+    title: 'a truncated log keeps only the last truncated configuration, not those of the last alpha slots',
     replicas: 3,
     scenario: 'members-come-and-go',
     ...withHistory((history) =>

@@ -16,7 +16,7 @@ const scenario = 'quotas';
 export const QUOTA_BUGS: readonly Bug[] = [
   {
     name: 'quota-never-freed',
-    title: 'a key that is deleted or overwritten goes on counting for its token',
+    title: 'a key that is deleted or overwritten still counts against the quota of its token',
     scenario,
     ...inClass(accountsOf, 'count', (count) => (key, record, sign) => {
       if (sign === 1) count(key, record, sign);
@@ -34,7 +34,7 @@ export const QUOTA_BUGS: readonly Bug[] = [
   },
   {
     name: 'snapshot-without-usage',
-    title: 'a snapshot leaves out how much each token uses',
+    title: 'a snapshot omits the quota usage of tokens',
     scenario,
     state: (state) => afterInstall(state, () => void accountsOf(state).countAnew()),
   },

@@ -8,7 +8,7 @@ import { type Bug, wrap } from './bug.js';
 export const REGRESSION_BUGS: readonly Bug[] = [
   {
     name: 'reused-forward-ids',
-    title: 'what is passed on to the leader is numbered from 1 in every life (seed 1133)',
+    title: 'the ids of forwarded requests restart at 1 with every process (seed 1133)',
     replicas: 3,
     scenario: 'quick-restarts',
     seed: 39,
@@ -18,7 +18,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'stop-says-not-done',
-    title: "a replica that stops says 'nothing was done' of what it passed on (seed 100683)",
+    title: 'a stopping replica reports forwarded requests as not applied (seed 100683)',
     replicas: 3,
     scenario: 'rolling-restart',
     seed: 42,
@@ -30,7 +30,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'believed-again',
-    title: 'a state with a damaged record is read anew and believed, again and again (seed 10218)',
+    title: 'a state with a damaged record is repeatedly reloaded and trusted (seed 10218)',
     replicas: 3,
     scenario: 'damaged-record',
     seed: 4,
@@ -39,7 +39,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'silent-catch-up',
-    title: 'a peer is told nothing about a slot whose record is damaged (seed 20462)',
+    title: 'a peer gets no response for a slot whose record is damaged (seed 20462)',
     replicas: 5,
     scenario: 'damaged-source',
     seed: 13,
@@ -49,7 +49,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'silent-trouble',
-    title: 'a replica without a state to give says nothing when asked for it (seed 20028)',
+    title: 'a replica with an untrusted state ignores snapshot requests (seed 20028)',
     replicas: 3,
     scenario: 'read-error-and-laggard',
     seed: 61,
@@ -60,7 +60,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'damaged-snapshot',
-    title: 'a replica that cannot read its state for a snapshot goes on as if it were well (seed 44)',
+    title: 'a replica that cannot read its state for a snapshot continues as if it were healthy (seed 44)',
     replicas: 5,
     scenario: 'damaged-source',
     seed: 116,
@@ -70,7 +70,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'never-its-own-disk',
-    title: 'a state in trouble waits for a snapshot though nobody has one (disk-full, seed 9)',
+    title: 'a failed state waits for a snapshot although no peer has one (disk-full, seed 9)',
     replicas: 3,
     scenario: 'disk-full',
     seed: 217,
@@ -81,7 +81,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'shut-store',
-    title: 'a snapshot that the disk refused once is refused for ever (seed 107669)',
+    title: 'after one write error, no snapshot can be installed again (seed 107669)',
     replicas: 3,
     scenario: 'snapshot-write-errors',
     replica: ({ keeper }) => {
@@ -90,7 +90,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'older-snapshot',
-    title: 'a state in trouble takes a snapshot that its log does not reach back to (seed 514023)',
+    title: 'a failed state installs a snapshot older than the start of its log (seed 514023)',
     replicas: 3,
     scenario: 'read-error-and-laggard',
     seed: 34,
@@ -100,7 +100,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'held-places',
-    title: 'snapshots that their receivers gave up keep the places of the sender (seed 574995)',
+    title: 'abandoned snapshot transfers still count against the limit of the sender (seed 574995)',
     replicas: 4,
     scenario: 'snapshots-given-up',
     seed: 11,
@@ -110,8 +110,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'kept-clock',
-    title:
-      'a replica that leads again goes on from its own old time, which nobody knew of (leaders-take-turns, seed 1)',
+    title: 'a reelected leader resumes from its own unreplicated cluster time (leaders-take-turns, seed 1)',
     scenario: 'leaders-take-turns',
     seed: 7,
     replica: ({ clock }) =>
@@ -119,7 +118,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'forward-taken-twice',
-    title: 'a request that was passed on is taken twice when the network repeats it (seed 1512580446)',
+    title: 'a forwarded request is executed twice when the network duplicates it (seed 1512580446)',
     replicas: 3,
     scenario: 'bad-network',
     seed: 17,
@@ -129,7 +128,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
   },
   {
     name: 'witness-refers-nobody',
-    title: 'a removed replica that knows only a witness never hears that it was removed (seed 910000113)',
+    title: 'a removed replica that knows only a witness never learns that it was removed (seed 910000113)',
     replicas: 3,
     scenario: 'witness-names-members',
     replica: ({ membership }) => {

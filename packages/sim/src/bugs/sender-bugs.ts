@@ -8,7 +8,7 @@ const anySession = (): Session => new Session(0, 0);
 export const SENDER_BUGS: readonly Bug[] = [
   {
     name: 'lost-is-not-done',
-    title: 'a client believes that an attempt on a broken line did nothing',
+    title: 'a client assumes that an attempt on a broken connection had no effect',
     replicas: 3,
     seed: 30,
     ...inClass(anySender, 'onLineLost', (onLineLost) => (line, nowMs) => {
@@ -19,7 +19,7 @@ export const SENDER_BUGS: readonly Bug[] = [
   },
   {
     name: 'forgets-too-early',
-    title: 'a client lets the cluster forget results that it still waits for',
+    title: 'a client lets the cluster discard results that it is still waiting for',
     replicas: 3,
     ...inClass(anySession, 'tell', (tell) => () => {
       const origin = tell();

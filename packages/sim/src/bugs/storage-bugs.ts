@@ -11,7 +11,7 @@ import { afterInstall } from '../machine/observed-storage.js';
 export const STORAGE_BUGS: readonly Bug[] = [
   {
     name: 'answer-before-sync',
-    title: 'the log says that a write is done before it is on disk',
+    title: 'the log acknowledges a write before it is on disk',
     log: (log, owner) => {
       const waiting: (() => void)[] = [];
       let marker = log.recovered.marker;
@@ -39,7 +39,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
   },
   {
     name: 'long-cut',
-    title: 'the log is cut above what the state has on disk',
+    title: 'the log is truncated beyond what the state has on disk',
     log: (log) =>
       wrap(
         log,
@@ -53,7 +53,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
   },
   {
     name: 'no-deduplication',
-    title: 'the result of a numbered mutation is not kept, so a retry is done again',
+    title: 'the result of a numbered mutation is not stored, so a retry is applied again',
     ...inClass(
       (state: KvState) => modelOf(state).sessions,
       'store',
@@ -62,7 +62,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
   },
   {
     name: 'snapshot-without-results',
-    title: 'a snapshot leaves out the results of sessions',
+    title: 'a snapshot omits the results of sessions',
     state: (state) =>
       afterInstall(state, () => {
         for (const { results } of modelOf(state).sessions.sessions.values()) results.clear();
@@ -101,7 +101,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
   },
   {
     name: 'values-after-records',
-    title: 'values that are stored apart are written with the records that refer to them, and not before',
+    title: 'out-of-line values are written with the records that refer to them instead of before them',
     scenario: 'crash-under-load',
     seed: 11,
     ...inClass(
@@ -134,7 +134,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
   },
   {
     name: 'digest-never-speaks',
-    title: 'the hashes of states are never compared',
+    title: 'state hashes are never compared',
     scenario: 'state-diverges',
     replica: ({ keeper }) => {
       keeper.digests.onApplied = () => undefined;
@@ -142,7 +142,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
   },
   {
     name: 'silence-is-damage',
-    title: 'a check of the directory that the disk did not answer, or that ended early, counts as damage',
+    title: 'a directory verification that timed out or was aborted counts as damage',
     scenario: 'late-disks',
     ...inClass(
       (): Verification => Object.create(Verification.prototype),

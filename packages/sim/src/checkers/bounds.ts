@@ -9,7 +9,8 @@ export function checkBounds(replica: Replica, id: number): void {
   const { alpha } = replica.options;
   const { acceptor, learner } = replica.node['context'];
   const check = (what: string, size: number, bound: number): void => {
-    if (size > bound) throw safety('bounds', `replica ${id}: ${what} holds ${size}, its bound is ${bound}`);
+    if (size > bound)
+      throw safety('bounds', `replica ${id}: ${what} has ${size} entries, exceeding the limit of ${bound}`);
   };
   check('accepted entries', acceptor?.['accepted'].size ?? 0, alpha + 1);
   check('known values', learner?.['known'].size ?? 0, alpha + 1);

@@ -31,20 +31,20 @@ export class ConvergenceCheck {
   get unsettled(): string {
     const { votes, hosts, operator } = this.world;
     const { latest } = votes.chain;
-    if (latest === null) return 'nothing is founded';
+    if (latest === null) return 'the cluster is not bootstrapped';
     const { slot, configuration } = latest;
     for (const { replicaId, incarnation, promoteTo, replaces } of configuration.members) {
       const who = `replica ${replicaId}`;
       const host = hosts[replicaId - 1];
       if (host?.isUp !== true) return `${who} is not up`;
-      if (host.identity?.incarnation !== incarnation)
-        return `${who} lost its disk and was not admitted again`;
+      if (host.identity?.incarnation !== incarnation) return `${who} lost its disk and was not readmitted`;
       if (promoteTo === undefined) continue;
       const members = configuration.members.filter((other) => other.replicaId !== replaces);
       const promoted = members.map((other) =>
         other.replicaId === replicaId ? { ...other, role: promoteTo } : other,
       );
-      if (isPossible({ ...configuration, members: promoted })) return `${who} was not made a ${promoteTo}`;
+      if (isPossible({ ...configuration, members: promoted }))
+        return `${who} was not promoted to ${promoteTo}`;
     }
     for (const host of hosts) {
       const isNamed = configuration.members.some(({ replicaId }) => replicaId === host.id);
@@ -53,8 +53,8 @@ export class ConvergenceCheck {
       if (!isNamed && host.isUp && wasMember && this.isConnectedToMember(host))
         return `replica ${host.id} was removed and has not stopped`;
     }
-    if (!votes.members.isKnown(latest)) return `the change of slot ${slot} is not done`;
-    return operator.isIdle ? '' : 'the operator waits for an answer';
+    if (!votes.members.isKnown(latest)) return `the membership change in slot ${slot} is not complete`;
+    return operator.isIdle ? '' : 'the operator is waiting for a response';
   }
 
   /**

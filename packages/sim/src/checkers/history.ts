@@ -13,7 +13,7 @@
  */
 import { checkHistory, type Completion, type FinalRead, HistoryRecorder } from '@kvd/checker';
 import { type Entry, hasChanged, type Response } from '@kvd/protocol';
-import { text } from '../reference/plain-txn.js';
+import { text } from '../reference/txn-model.js';
 import { safety } from './violation.js';
 
 /** If the search needs more steps than this, the result for the key is inconclusive. */
@@ -82,7 +82,10 @@ export class History {
       }
       const answer = response?.type === 'result' ? response.result : response;
       if (answer?.type !== expected)
-        throw safety('answers', `operation #${index}, a ${kind}, was answered ${JSON.stringify(response)}`);
+        throw safety(
+          'answers',
+          `operation #${index}, a ${kind}, got the unexpected response ${JSON.stringify(response)}`,
+        );
       const { revision } = answer;
       const entries = answer.type === 'page' ? answer.entries : answer.type === 'entry' ? [answer.entry] : [];
       complete((key) => ({
@@ -125,7 +128,7 @@ export class History {
       if (read.op === 'get' && failed.has(read.value))
         throw safety(
           'linearizability',
-          `client ${read.client} sees ${read.value} at ${read.key}, whose put failed for certain`,
+          `client ${read.client} sees ${read.value} at ${read.key}, although that put definitely failed`,
         );
     const { verdict, linearizability, lost, repeated, revisions } = checkHistory(
       { operations, finals, ...(isWhole && { baseRevision: 0 }) },
@@ -135,7 +138,7 @@ export class History {
     const [finding] = [...linearizability.violations, ...lost.list, ...repeated.list, ...revisions.list];
     throw safety(
       finding && 'kind' in finding ? finding.kind : 'linearizability',
-      finding?.explanation ?? 'no order explains the history',
+      finding?.explanation ?? 'the history is not linearizable',
     );
   }
 }

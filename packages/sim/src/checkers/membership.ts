@@ -24,7 +24,7 @@ import {
 } from './configurations.js';
 import type { DirectoryRecord, DirectoryRecords } from './directory-record.js';
 
-/** What this checker reads from the protocol checker (votes.ts): the disks, the votes, and the chosen values. */
+/** What this checker reads from the protocol checker (protocol.ts): the disks, the votes, and the chosen values. */
 export interface VotesView {
   readonly chain: ConfigurationChain;
   readonly directories: DirectoryRecords;
@@ -56,7 +56,7 @@ export class MembershipRules {
     if (!wasVoter)
       throw safety(
         'S5',
-        `replica ${identity.replicaId} ${what} as ${short(identity)}, which never was a voter`,
+        `replica ${identity.replicaId} ${what} as ${short(identity)}, which was never a voter`,
       );
   }
 
@@ -98,7 +98,7 @@ export class MembershipRules {
         if (held >= cutThrough) continue;
         throw safety(
           'W1',
-          `replica ${identity.replicaId} cut its log through ${cutThrough}, replica ${voter.replicaId} holds slots through ${held}`,
+          `replica ${identity.replicaId} truncated its log through slot ${cutThrough}, but replica ${voter.replicaId} holds slots only through ${held}`,
         );
       }
     }
@@ -185,7 +185,7 @@ export class MembershipRules {
     if (held >= wanted) return;
     throw safety(
       'caught-up',
-      `slot ${slot} makes replica ${member.replicaId} a ${member.role} as ${short(member)}, which holds slots through ${held}; ${wanted} were known before it was there`,
+      `slot ${slot} makes replica ${member.replicaId} a ${member.role} as ${short(member)}, which holds slots through ${held}; slots through ${wanted} were chosen before it joined`,
     );
   }
 
@@ -207,7 +207,7 @@ export class MembershipRules {
         if (held >= cutThrough) continue;
         throw safety(
           'W3',
-          `slot ${slot} names witness ${witness.replicaId}, cut through ${cutThrough}, and replica ${voter.replicaId}, which holds slots through ${held}`,
+          `slot ${slot} names witness ${witness.replicaId}, truncated through slot ${cutThrough}, and replica ${voter.replicaId}, which holds slots through ${held}`,
         );
       }
     }

@@ -16,10 +16,10 @@ import {
   type WatchMessage,
   type WatchRequest,
 } from '@kvd/protocol';
-import { requestedRange } from '../reference/plain-txn.js';
+import { requestedRange } from '../reference/txn-model.js';
 import { requestedRevision } from './responses.js';
 import { WatchStartChecker } from './watch-starts.js';
-import type { StateProgress } from './states.js';
+import type { StateProgress } from './state-machines.js';
 import { safety } from './violation.js';
 
 /** The checker's view of the log and the replicas. */
@@ -188,17 +188,19 @@ function checkResponse(
   };
   if (response.type === 'error') {
     if (response.code === 'KVD_FUTURE_REVISION' && asked <= revision)
-      throw wrong(`that revision ${asked} is in the future; it told of ${revision} before`);
+      throw wrong(`that revision ${asked} is in the future; it had already reported revision ${revision}`);
     return;
   }
   if ('compactRevision' in response && response.compactRevision < compactRevision)
-    throw wrong(`that ${response.compactRevision} is compacted; it said so of ${compactRevision} before`);
+    throw wrong(
+      `that ${response.compactRevision} is compacted; it had already reported ${compactRevision} as compacted`,
+    );
   const oldest = request.type === 'history' ? compactRevision + 1 : compactRevision;
   if (asked > 0 && asked < oldest)
-    throw wrong(`as of revision ${asked}; it said before that ${compactRevision} is compacted`);
+    throw wrong(`as of revision ${asked}; it had already reported ${compactRevision} as compacted`);
   const isOfPresent = asked === 0 || request.type === 'history';
   if (isOfPresent && 'revision' in response && response.revision < revision)
-    throw wrong(`as of revision ${response.revision}; it told of ${revision} before`);
+    throw wrong(`as of revision ${response.revision}; it had already reported revision ${revision}`);
 }
 
 function checkWatchStart(
@@ -209,6 +211,6 @@ function checkWatchStart(
 ): void {
   const wrong = (what: string): Error =>
     safety('older', `replica ${replicaId} began a watch after revision ${begin}; ${what}`);
-  if (begin < compactRevision) throw wrong(`it said before that ${compactRevision} is compacted`);
-  if (fromRevision === 0 && begin < revision) throw wrong(`it told of ${revision} before`);
+  if (begin < compactRevision) throw wrong(`it had already reported ${compactRevision} as compacted`);
+  if (fromRevision === 0 && begin < revision) throw wrong(`it had already reported revision ${revision}`);
 }

@@ -16,7 +16,7 @@ import type {
 } from '@kvd/protocol';
 import type { StateMachine } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
-import { requestedRange, rangeOf, text } from '../reference/plain-txn.js';
+import { requestedRange, rangeOf, text } from '../reference/txn-model.js';
 import type { Reference } from '../reference/reference.js';
 import type { PlainEntry, PlainEvent } from '../reference/versions.js';
 import { bytes, ENTIRE_KEYSPACE } from '../workload/keys.js';
@@ -45,11 +45,11 @@ type ErrorResponse = Extract<Response, { type: 'error' }>;
 /** Checks the response to a read. `floor` is a revision that some client had seen before the read began. */
 export function checkRead(reference: Reference, request: Read, response: Response, floor: number): void {
   const wrong: FailCheck = (what) => {
-    throw safety('past', `a ${request.type} at revision ${requestedRevision(request)} was told ${what}`);
+    throw safety('past', `a ${request.type} at revision ${requestedRevision(request)} returned ${what}`);
   };
   if (response.type === 'error') return checkRefusal(reference, request, response, floor, wrong);
   if ('revision' in response && response.revision > reference.revision)
-    wrong(`of revision ${response.revision}, nobody has applied more than ${reference.revision}`);
+    wrong(`revision ${response.revision}, but no replica has applied more than ${reference.revision}`);
   if (request.type === 'get' && response.type === 'entry')
     assertSame(
       show(response.entry),
@@ -61,7 +61,7 @@ export function checkRead(reference: Reference, request: Read, response: Respons
   else if (request.type === 'history' && response.type === 'history')
     checkHistoryPage(reference, request, response, wrong);
   else if (request.type !== 'leases' || response.type !== 'leases')
-    wrong(`something else, a ${response.type}`);
+    wrong(`an unexpected response of type ${response.type}`);
 }
 
 /** Throws a violation, given a description of what the read returned. */
@@ -88,10 +88,10 @@ function checkRefusal(
   if (code === 'KVD_COMPACTED') {
     const compactRevision = reference.compactRevisionOf(requestedRange(request) ?? ENTIRE_KEYSPACE);
     const oldest = compactRevision + (request.type === 'history' ? 1 : 0);
-    if (asked >= oldest) wrong(`that it is compacted, the compact revision is ${compactRevision}`);
+    if (asked >= oldest) wrong(`KVD_COMPACTED, but the compact revision is ${compactRevision}`);
   }
   if (code === 'KVD_FUTURE_REVISION' && request.consistency === 'linearizable' && asked <= floor)
-    wrong(`that it is in the future; revision ${floor} was known before`);
+    wrong(`KVD_FUTURE_REVISION, but revision ${floor} was already known`);
 }
 
 function checkPage(
@@ -109,7 +109,7 @@ function checkPage(
     expected = expected.filter(({ key }) => (reverse ? key >= text(next) : key < text(next)));
   if (next !== null && response.count === 0 && limit !== 0) wrong('an empty page that is not the last one');
   if (limit > 0 && response.count > limit) wrong(`${response.count} entries, more than ${limit}`);
-  if (response.count !== expected.length) wrong(`of ${response.count} keys, there were ${expected.length}`);
+  if (response.count !== expected.length) wrong(`${response.count} keys, not ${expected.length}`);
   if (countOnly) return;
   assertSame(
     response.entries.map(show).join(', '),
@@ -127,7 +127,8 @@ function checkHistoryPage(
   const { start, limit } = request;
   const { versions } = reference;
   const compactRevision = reference.compactRevisionOf(rangeOf(request));
-  if (response.compactRevision > compactRevision) wrong(`that ${response.compactRevision} is compacted`);
+  if (response.compactRevision > compactRevision)
+    wrong(`the compact revision ${response.compactRevision}, not ${compactRevision}`);
   const first = start.revision === 0 ? response.compactRevision + 1 : start.revision;
   // Only large revisions are split over pages, and the workload has none.
   const last = response.next === null ? response.revision : response.next.revision - 1;

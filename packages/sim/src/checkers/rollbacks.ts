@@ -59,7 +59,7 @@ export class RollbackChecker {
       if (!identities.some((other) => other?.incarnation === identity.incarnation)) continue;
       throw safety(
         'S5',
-        `replica ${identity.replicaId} started with its directory as of write ${marker} and keeps its identity, but a peer had heard of write ${heard}`,
+        `replica ${identity.replicaId} started with its directory as of write ${marker} and keeps its identity, but a peer had seen write ${heard}`,
       );
     }
   }

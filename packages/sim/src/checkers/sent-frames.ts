@@ -1,7 +1,7 @@
 /** Passes the frames that a process sends to the protocol checker, which compares them with the process's disk. */
 import type { Identity } from '@kvd/paxos';
 import { decodePeerFrame } from '@kvd/replica';
-import type { ProtocolChecker } from './votes.js';
+import type { ProtocolChecker } from './protocol.js';
 
 /** The wire type numbers of the messages that make a claim about a disk, or that only a voter may send (peer-codec). */
 const CHECKED_MESSAGE_TYPES: ReadonlySet<number> = new Set([1, 3, 4, 6]);

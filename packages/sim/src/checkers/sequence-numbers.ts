@@ -34,7 +34,7 @@ export function checkSequenceNumbers(revisions: readonly PlainRevision[]): void 
       if (number !== expected)
         throw safety(
           'numbers',
-          `revision ${revision} made ${number} of ${prefix}, and the next was ${expected}`,
+          `revision ${revision} assigned sequence number ${number} in ${prefix}, expected ${expected}`,
         );
       last.set(prefix, number);
       owners.set(prefix + number, owner);

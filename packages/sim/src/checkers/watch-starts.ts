@@ -93,8 +93,9 @@ function checkStart(
 ): void {
   if (after === null) return;
   const wrong = (what: string): Error =>
-    safety('now', `replica ${replicaId} began a watch from now on after revision ${after}; ${what}`);
-  if (after < known && !hasRepeats) throw wrong(`${known} was known before`);
+    safety('now', `replica ${replicaId} started a watch for new events after revision ${after}; ${what}`);
+  if (after < known && !hasRepeats) throw wrong(`revision ${known} was already known`);
   const missed = changes.find((change) => change.askedAt > askedAt && change.revision <= after);
-  if (missed !== undefined) throw wrong(`${missed.revision} was asked for there later`);
+  if (missed !== undefined)
+    throw wrong(`the change at revision ${missed.revision} was requested there later`);
 }

@@ -3,7 +3,7 @@
  * else to stderr.
  */
 import { writeFile } from 'node:fs/promises';
-import { runSeeds, type SeedResult } from './campaign.js';
+import { runSeeds, type SeedResult } from './seed-runner.js';
 import { formatIndices, parseOptions, type SimOptions, UsageError, USAGE } from './options.js';
 import { type Plan, select, type Selection } from '../plan/plan.js';
 import { planOf, SCENARIOS } from '../scenarios/index.js';
@@ -21,8 +21,15 @@ type Run = typeof simulate;
 /** When running many seeds, only this many failures are shrunk and printed in full. */
 const REPORTED_FAILURES_MAX = 5;
 
+/** Receives the exit status so far whenever a violation is found, before it is printed: printing may end the process. */
+type StatusListener = (status: number) => void;
+
 /** Runs the command line and returns the exit status. `run` runs a plan; tests pass one that plants a bug. */
-export async function main(args: readonly string[], run: Run = simulate): Promise<number> {
+export async function main(
+  args: readonly string[],
+  run: Run = simulate,
+  onStatus: StatusListener = () => undefined,
+): Promise<number> {
   let options: SimOptions;
   try {
     options = parseOptions(args);
@@ -39,15 +46,16 @@ export async function main(args: readonly string[], run: Run = simulate): Promis
     for (const { name, title } of SCENARIOS) print(`${name.padEnd(24)} ${title}`);
     return EXIT.ok;
   }
-  return options.seeds === 1 ? runOne(options, run) : runMany(options);
+  return options.seeds === 1 ? runOne(options, run, onStatus) : runMany(options, onStatus);
 }
 
-async function runOne(options: SimOptions, run: Run): Promise<number> {
+async function runOne(options: SimOptions, run: Run, onStatus: StatusListener): Promise<number> {
   const { seed, replicas, scenario, selection, trace, traceFile } = options;
   const whole = planOf(seed, replicas, scenario);
   const plan = select(whole, selection);
   const records = traceFile !== null;
   const outcome = await run(plan, { trace, records });
+  if (outcome.violation !== null) onStatus(EXIT[outcome.violation.kind]);
   if (trace) for (const line of [...outcome.trace, '']) print(line);
   print(describeOutcome(outcome));
   if (records) await writeRecording(traceFile, outcome);
@@ -61,7 +69,7 @@ async function runOne(options: SimOptions, run: Run): Promise<number> {
   return EXIT[outcome.violation.kind];
 }
 
-async function runMany(options: SimOptions): Promise<number> {
+async function runMany(options: SimOptions, onStatus: StatusListener): Promise<number> {
   const { seed: from, seeds: count, replicas, scenario, jobs } = options;
   const progress = new Progress(count, process.stderr);
   const failed: SeedResult[] = [];
@@ -69,6 +77,7 @@ async function runMany(options: SimOptions): Promise<number> {
     progress.add(result.violation?.kind ?? null);
     if (result.violation !== null) {
       failed.push(result);
+      onStatus(failed.some(({ violation }) => violation?.kind === 'safety') ? EXIT.safety : EXIT.liveness);
       progress.clear();
       const { kind, rule, message } = result.violation;
       print(`seed ${result.seed}: ${kind}, ${rule}: ${message}`);
@@ -83,7 +92,9 @@ async function runMany(options: SimOptions): Promise<number> {
     await shrinkAndReport(options, plan, await simulate(plan), simulate);
   }
   const unsafe = failed.filter(({ violation }) => violation?.kind === 'safety').length;
-  print(`${count} seeds from ${from}: ${unsafe} unsafe, ${failed.length - unsafe} did not come round`);
+  print(
+    `${count} seeds from ${from}: ${unsafe} safety violations, ${failed.length - unsafe} liveness violations`,
+  );
   if (unsafe > 0) return EXIT.safety;
   return failed.length > 0 ? EXIT.liveness : EXIT.ok;
 }
@@ -108,7 +119,7 @@ async function shrinkAndReport(
   const { faults, operations } = selection;
   print(
     `seed ${plan.seed}, ${plan.replicas} replicas: ${faults.length} of ${plan.faults.length} faults and ` +
-      `${operations.length} of ${plan.operations.length} operations are enough (${runs} runs)`,
+      `${operations.length} of ${plan.operations.length} operations reproduce it (${runs} runs)`,
   );
   for (const i of faults) print(`  fault ${i}: ${JSON.stringify(plan.faults[i])}`);
   print(`  ${small.violation?.kind}, ${small.violation?.rule}: ${small.violation?.message}`);
@@ -125,7 +136,7 @@ function describeOutcome({ plan, violation, atMs, digest, events, slots, operati
   const head =
     `seed ${plan.seed}, ${plan.replicas} replicas, ${(atMs / 1000).toFixed(1)} virtual seconds, ${events} events, ` +
     `${slots} slots, ${plan.faults.length} faults; operations: ${ok} answered, ${failed} not done, ${unknown} unknown; trace ${digest}`;
-  if (violation === null) return `${head}\nnothing wrong`;
+  if (violation === null) return `${head}\nno violations`;
   const stack = violation.cause instanceof Error ? `\n${violation.cause.stack}` : '';
   return `${head}\n${violation.kind}, ${violation.rule}: ${violation.message}${stack}`;
 }

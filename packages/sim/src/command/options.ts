@@ -29,8 +29,8 @@ export const USAGE = `Usage: kvd-sim --seed N [--trace] [--trace-file F] [--scen
 Runs whole clusters on virtual clocks, networks and disks. The same seed always gives the same run.
 
   --seed N          run this seed
-  --trace           print what was sent, written and answered, and which faults struck
-  --trace-file F    write what the console plays to this file
+  --trace           print every message, disk write, response and injected fault
+  --trace-file F    write a trace to this file, for playback in the console
   --seeds COUNT     run this many seeds
   --from N          begin with this seed (default 1)
   --jobs J          use this many threads (default 1)
@@ -38,12 +38,12 @@ Runs whole clusters on virtual clocks, networks and disks. The same seed always 
   --replicas N      number of replicas, 1 to 9 (default: drawn from the seed)
   --faults LIST     inject only these of the seed's faults, for example 0,3-5 or none
   --operations LIST perform only these of the seed's operations
-  --no-shrink       do not look for a smaller run that fails in the same way
+  --no-shrink       do not shrink a failing run to a minimal reproduction
   --list            list the scenarios
   --help            print this text
 
-Exit status: 0 nothing wrong; 1 a safety rule was broken; 2 bad usage; 6 nothing unsafe, but the cluster
-did not come round in time.
+Exit status: 0 no violations; 1 safety violation; 2 usage error; 6 liveness violation: the cluster
+did not recover in time.
 `;
 
 const REPLICAS_MAX = 9;
@@ -66,13 +66,13 @@ export function parseOptions(args: readonly string[]): SimOptions {
   const traceFile = values['trace-file'] ?? null;
   if (scenario !== null && scenarioNamed(scenario) === undefined) {
     throw new UsageError(
-      `there is no scenario "${scenario}"; there are ${SCENARIOS.map(({ name }) => name).join(', ')}`,
+      `unknown scenario "${scenario}": expected one of ${SCENARIOS.map(({ name }) => name).join(', ')}`,
     );
   }
   if (seed !== undefined && seeds !== undefined)
     throw new UsageError('use either --seed or --seeds, not both');
   if (!help && !list && seed === undefined && seeds === undefined)
-    throw new UsageError('--seed N or --seeds COUNT is needed');
+    throw new UsageError('--seed N or --seeds COUNT is required');
   if (seeds !== undefined && (trace || (faults ?? operations ?? traceFile) !== null))
     throw new UsageError('--trace, --trace-file, --faults and --operations work with --seed only');
   return {
@@ -122,7 +122,7 @@ function parseInteger(name: string, text: string | undefined, low: number, high:
   if (text === undefined) return null;
   const number = Number(text);
   if (!/^\d+$/.test(text) || number < low || number > high)
-    throw new UsageError(`${name}: a whole number from ${low} to ${high} is expected, not "${text}"`);
+    throw new UsageError(`invalid ${name}: expected an integer from ${low} to ${high}, got "${text}"`);
   return number;
 }
 
@@ -132,10 +132,10 @@ function indices(name: string, text: string | undefined): number[] | null {
   if (text === 'none') return [];
   return text.split(',').flatMap((piece) => {
     const match = /^(\d{1,6})(?:-(\d{1,6}))?$/.exec(piece);
-    if (match === null) throw new UsageError(`${name}: a list like 0,3-5 is expected, not "${text}"`);
+    if (match === null) throw new UsageError(`invalid ${name}: expected a list such as 0,3-5, got "${text}"`);
     const first = Number(match[1]);
     const last = Number(match[2] ?? match[1]);
-    if (last < first) throw new UsageError(`${name}: ${piece} goes backwards`);
+    if (last < first) throw new UsageError(`invalid ${name}: the range ${piece} is descending`);
     return times(last - first + 1, (i) => first + i);
   });
 }

@@ -49,6 +49,6 @@ export class Progress {
   private text(): string {
     const seconds = (performance.now() - this.beganMs) / 1000;
     const rate = this.done / Math.max(seconds, 0.001);
-    return `${this.done} of ${this.count} seeds, ${rate.toFixed(1)} a second, ${this.unsafe} unsafe, ${this.stuck} did not come round`;
+    return `${this.done} of ${this.count} seeds, ${rate.toFixed(1)} per second, ${this.unsafe} safety violations, ${this.stuck} liveness violations`;
   }
 }

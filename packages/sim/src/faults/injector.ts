@@ -7,7 +7,7 @@ import type { Host } from '../machine/host.js';
 import type { NetworkNode } from '../network/network-node.js';
 import type { Fault } from '../plan/plan.js';
 import { type Cluster, findTarget } from '../run/cluster.js';
-import { MARK } from '../run/journal.js';
+import { MARK } from '../run/event-log.js';
 import type { Operator } from '../workload/operator.js';
 import type { DiskBudget } from './disk-budget.js';
 
@@ -257,7 +257,7 @@ export class FaultInjector {
 
   private calm(): void {
     const { world } = this;
-    world.journal.say('fault', () => 'calm: from here on nothing fails');
+    world.journal.say('fault', () => 'calm phase: no further faults');
     // Each call removes itself from the set.
     for (const undo of Array.from(this.undo)) undo();
     for (const host of world.machines) {

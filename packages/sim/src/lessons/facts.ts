@@ -4,7 +4,7 @@
  *
  * "Since" means since the lesson's last narrated moment.
  */
-import { EMPTY } from './shown-disks.js';
+import { EMPTY } from './disk-view.js';
 import { lastWith, REPLICAS, type Stage, type RecordedStep } from './stage.js';
 
 /** The text of a claim that has been verified. */

@@ -11,7 +11,7 @@ import { type OverrideContext, type ReplicaOverrides, NO_OVERRIDES } from '../ov
 import type { Plan } from '../plan/plan.js';
 import { findTarget } from '../run/cluster.js';
 import { World } from '../run/world.js';
-import { type ShownDisk, ShownDisks } from './shown-disks.js';
+import { type ShownDisk, ShownDisks } from './disk-view.js';
 
 /** The maximum virtual time that a lesson waits for a condition. */
 const WAIT_TIMEOUT_MS = 8_000;
@@ -81,7 +81,7 @@ export class Stage {
     const endMs = clock.nowMs + WAIT_TIMEOUT_MS;
     while (!condition()) {
       if (!(await this.#step(endMs)))
-        throw new Error(`seed ${this.world.plan.seed}: it never came about that ${what}`);
+        throw new Error(`seed ${this.world.plan.seed}: timed out waiting until ${what}`);
     }
   }
 

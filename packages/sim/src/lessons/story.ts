@@ -4,7 +4,7 @@
  */
 import { type Fact, FactChecker, FalseClaim } from './facts.js';
 import { type ReplicaOverrides, NO_OVERRIDES } from '../overrides.js';
-import { nameValues, type ShownMessage, shownMessages } from './shown-messages.js';
+import { nameValues, type ShownMessage, shownMessages } from './message-view.js';
 import { REPLICAS, Stage } from './stage.js';
 
 /** A script that injects faults into a simulated cluster and narrates the results. */
@@ -112,7 +112,8 @@ export class Story {
     const since = stage.told.slice(this.#from);
     const facts = new FactChecker(stage, since);
     if (stage.isHonest && stage.world.violation !== null) throw stage.world.violation;
-    if (SPECIFIC.test(why)) throw new FalseClaim(`a rule speaks of what happens: ${why}`);
+    if (SPECIFIC.test(why))
+      throw new FalseClaim(`a general rule must not mention a specific replica or value: ${why}`);
     this.#resolveQuestion(facts);
     this.#pendingQuestion = asks;
     const { faults } = stage;
@@ -157,7 +158,7 @@ export class Story {
   }
 
   get #open(): Stage {
-    if (this.#stage === null) throw new Error('a story begins with open()');
+    if (this.#stage === null) throw new Error('open() must be called first');
     return this.#stage;
   }
 }
@@ -165,7 +166,7 @@ export class Story {
 /** Joins facts into a sentence. */
 export function said(words: TemplateStringsArray, ...facts: readonly Fact[]): string {
   const free = words.find((text) => !BETWEEN.test(text));
-  if (free !== undefined) throw new FalseClaim(`“${free.trim()}” is no fact`);
+  if (free !== undefined) throw new FalseClaim(`“${free.trim()}” is not a verified fact`);
   const text = words.map((word, i) => word + textOf(facts[i], facts[i - 1])).join('');
   return text.replace(/(^|\. )([a-z])/g, (_, before: string, first: string) => before + first.toUpperCase());
 }

@@ -17,13 +17,13 @@ import { KvState } from '@kvd/state';
 import { type MemoryProcessPorts, type OpenedDirectory, openMemoryDirectory } from '@kvd/directory';
 import { checkSentFrame } from '../checkers/sent-frames.js';
 import { safety } from '../checkers/violation.js';
-import { Dialler } from '../network/dialler.js';
+import { Dialler } from '../network/dialer.js';
 import type { NetworkNode } from '../network/network-node.js';
-import { writeAsAtLevel } from '../bugs/write-ahead-bugs.js';
+import { writeAsAtLevel } from '../bugs/wal-bugs.js';
 import type { OverrideContext } from '../overrides.js';
 import type { CrashTrigger, WritesAtCrash } from '../plan/plan.js';
 import { describeFrame } from '../run/describe.js';
-import { MARK } from '../run/journal.js';
+import { MARK } from '../run/event-log.js';
 import { Random } from '../run/random.js';
 import { directoryRequest } from './directory-request.js';
 import { DiskLoss } from './disk-loss.js';
@@ -210,7 +210,7 @@ export class Host implements NetworkNode {
     if (this.phase === 'down') return;
     this.zombie = true;
     const reached = this.disk.crash(writes, sideLags);
-    this.world.journal.say(this.id, () => `dies; of the writes under way ${reached} reached the disk`);
+    this.world.journal.say(this.id, () => `crashes; ${reached} of the writes in flight reached the disk`);
     this.ended();
   }
 
@@ -321,12 +321,12 @@ export class Host implements NetworkNode {
     this.phase = 'up';
     if (opened.isNew) this.disk.formatted();
     for (const what of opened.setAside) {
-      world.journal.say(id, () => `set aside: ${what}`);
+      world.journal.say(id, () => `quarantined: ${what}`);
       if (!this.disk.isTampered)
-        throw safety('false-alarm', `it found a fault on a disk that is whole: ${what}`);
+        throw safety('false-alarm', `damage was reported on an intact disk: ${what}`);
     }
     if (this.level < WRITE_AHEAD_LEVEL && this.disk.memory.ahead !== undefined)
-      throw safety('older', `replica ${id} has a write-ahead file, which its release does not read`);
+      throw safety('older', `replica ${id} has a WAL file, which its release cannot read`);
     const { recovered } = opened.log;
     world.votes.onOpened(recovered);
     world.rollbacks.onOpened(
@@ -391,7 +391,7 @@ export class Host implements NetworkNode {
     world.journal.say(
       id,
       () =>
-        `is up: ${opened.isNew ? 'a new directory' : 'its own directory'}, incarnation ${opened.identity.incarnation.slice(0, 8)}`,
+        `is up: ${opened.isNew ? 'a new directory' : 'its existing directory'}, incarnation ${opened.identity.incarnation.slice(0, 8)}`,
     );
     world.network.stationUp(this);
     this.scheduleTick(this.life, this.random.between(0, world.plan.tickMs));

@@ -2,14 +2,14 @@
 import type { ReplicaId } from '@kvd/paxos';
 import type { ReplicaOptions } from '@kvd/replica';
 import type { RollbackChecker } from '../checkers/rollbacks.js';
-import type { StateChecker } from '../checkers/states.js';
-import type { ProtocolChecker } from '../checkers/votes.js';
+import type { StateChecker } from '../checkers/state-machines.js';
+import type { ProtocolChecker } from '../checkers/protocol.js';
 import type { Network } from '../network/network.js';
 import type { NetworkNode } from '../network/network-node.js';
 import type { ReplicaOverrides } from '../overrides.js';
 import type { Plan } from '../plan/plan.js';
 import type { VirtualClock } from '../run/clock.js';
-import type { RunJournal } from '../run/journal.js';
+import type { RunJournal } from '../run/event-log.js';
 import type { Random } from '../run/random.js';
 import type { Founding } from './founding.js';
 

@@ -3,7 +3,7 @@ import type { Identity, Persist, Slot } from '@kvd/paxos';
 import type { LogStore, StateMachine } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
-import { MARK } from '../run/journal.js';
+import { MARK } from '../run/event-log.js';
 import type { VirtualDisk } from './disk.js';
 import type { MachineContext } from './machine-context.js';
 
@@ -35,7 +35,7 @@ export function observeLog(
     read(from, through, bytesMax, (error, entries) => {
       world.guard(() => {
         if (error instanceof StoreError && error.kind === 'damaged' && !owner.disk.isTampered)
-          throw safety('false-alarm', `replica ${id} read damage on a disk that is whole: ${error.message}`);
+          throw safety('false-alarm', `replica ${id} reported damage on an intact disk: ${error.message}`);
       });
       done(error, entries);
     });
@@ -50,7 +50,7 @@ export function observeLog(
       if (error === null)
         world.guard(() => {
           if (owner.disk.memory.log?.isRefusing === true)
-            throw safety('full-disk', `replica ${id} votes on a disk that refused its log`);
+            throw safety('full-disk', `replica ${id} votes although its disk rejects log writes`);
           votes.onWritten(identity, batch, owner.durableThrough());
         });
       done(error, marker);
@@ -76,7 +76,7 @@ function describePersist({ promised, entries, chosenThrough, configurations, cut
     );
   if (chosenThrough !== undefined) parts.push(`chosen through ${chosenThrough}`);
   if (configurations) parts.push(`${configurations.length} configurations`);
-  if (cutThrough !== undefined) parts.push(`cut through ${cutThrough}`);
+  if (cutThrough !== undefined) parts.push(`truncate through ${cutThrough}`);
   return parts.join(', ');
 }
 

@@ -16,7 +16,7 @@ import type { WatchSink } from '@kvd/replica';
 import { describeResponse, describeWatchMessage } from '../run/describe.js';
 import type { Host } from '../machine/host.js';
 import type { Cluster } from '../run/cluster.js';
-import { MARK } from '../run/journal.js';
+import { MARK } from '../run/event-log.js';
 import type { Random } from '../run/random.js';
 
 /**
@@ -89,7 +89,7 @@ export class Connections {
       world.guard(() => check(response));
       const answer = encodeResponse(requestId, response);
       world.journal.markBytes(MARK.client, to * 16 + client.id, answer);
-      world.journal.say(to, () => `answers client ${client.id} ${describeResponse(response)}`);
+      world.journal.say(to, () => `responds to client ${client.id} ${describeResponse(response)}`);
       world.clock.after(this.delay(this.random) + client.slowMs, () =>
         world.guard(() => client.onFrame(answer)),
       );
@@ -145,7 +145,7 @@ export class Connections {
         world.guard(() => check(message));
         const frame = encodeWatchMessage(watchId, message);
         journal.markBytes(MARK.client, to * 16 + id, frame);
-        journal.say(to, () => `tells watcher ${id} ${describeWatchMessage(message)}`);
+        journal.say(to, () => `notifies watcher ${id} ${describeWatchMessage(message)}`);
         const bytes = slow ? frame.length * SLOW_WEIGHT : frame.length;
         waiting += bytes;
         const delayMs = this.delay(watchRandom) + (slow ? watchRandom.exponential(SLOW_MS) : 0);

@@ -10,7 +10,7 @@ import type { Identity, ReplicaId } from '@kvd/paxos';
 import { AHEAD_LEVEL } from '@kvd/protocol';
 import type { NetworkNode } from './network-node.js';
 import type { VirtualClock } from '../run/clock.js';
-import { type RunJournal, MARK } from '../run/journal.js';
+import { type RunJournal, MARK } from '../run/event-log.js';
 import type { NetworkConditions } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 

@@ -31,11 +31,11 @@ import {
   type TokenStorageUsage,
 } from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
-import { PlainRights } from './plain-rights.js';
-import { PlainQueues } from './plain-jobs.js';
-import { type Charge, onlyEndsJobs, PlainQuotas } from './plain-quotas.js';
-import { scheduleOperations } from './plain-schedules.js';
-import { type PlainTxnContext, type PlainTxn, plainTxn, putEntry, rangeOf, text } from './plain-txn.js';
+import { PlainRights } from './auth-model.js';
+import { PlainQueues } from './queue-model.js';
+import { type Charge, onlyEndsJobs, PlainQuotas } from './quota-model.js';
+import { scheduleOperations } from './schedule-model.js';
+import { type PlainTxnContext, type PlainTxn, plainTxn, putEntry, rangeOf, text } from './txn-model.js';
 import { type PlainEvent, type PlainRange, Versions } from './versions.js';
 
 /** Session activity is recorded only if the last recorded activity is at least this old. */

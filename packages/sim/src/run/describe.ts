@@ -39,9 +39,9 @@ function describeMessage(message: PeerMessage): string {
     case 'chosen':
       return `chosen [${message.entries.map(({ slot, value: v }) => `${slot} ${value(v)}`).join(', ')}], knows through ${message.chosenThrough}`;
     case 'cut':
-      return `cut through ${message.cutThrough}`;
+      return `truncated through ${message.cutThrough}`;
     case 'take-over':
-      return `take over from ${ballot(message.ballot)}`;
+      return `leadership transfer from ${ballot(message.ballot)}`;
     case 'rolled-back':
       return `rolled back, heard ${message.heard}`;
     case 'forward':

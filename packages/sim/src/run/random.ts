@@ -58,7 +58,7 @@ export class Random {
   }
 
   pick<const T>(list: readonly T[]): T {
-    if (list.length === 0) throw new Error('nothing to pick from');
+    if (list.length === 0) throw new Error('cannot pick from an empty list');
     return list[Math.floor(this.next() * list.length)] as T;
   }
 

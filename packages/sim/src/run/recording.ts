@@ -93,7 +93,7 @@ export class Recording {
       {
         type: 'verdict',
         rule: violation?.rule ?? null,
-        text: violation?.message ?? 'nothing wrong',
+        text: violation?.message ?? 'no violations',
         at: this.#nowMs,
       },
     ];

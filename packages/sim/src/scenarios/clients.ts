@@ -24,7 +24,7 @@ const laggingFollower: FaultGenerator = (dice) => lateFollower(dice, dice.betwee
 export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
   {
     name: 'clock-jumps',
-    title: 'clocks jump by an hour and run slow: no session or lease ends early, no read is stale',
+    title: 'clocks jump by an hour and run slow: no session or lease expires early, no read is stale',
     replicasMin: 1,
     shape: ({ drift }) => ({ drift: drift.map((_, i) => [0.6, 1.5, 1, 0.8, 1.2][i % 5] ?? 1) }),
     faults: often(4, 12, (dice) => {
@@ -62,7 +62,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
   },
   {
     name: 'rights',
-    title: 'tokens are made, used and revoked while leaders die: a revoked token does nothing more',
+    title: 'tokens are created, used and revoked while leaders crash: a revoked token is rejected',
     shape: ({ clients, calmMs }) => ({
       guarded: true,
       operations: times(TOKEN_LIFECYCLES, (i) => ({
@@ -87,7 +87,8 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
   },
   {
     name: 'quotas',
-    title: 'tokens write up to their quotas while replicas restart and lag: all count and refuse the same',
+    title:
+      'tokens write up to their quotas while replicas restart and lag: all agree on usage and rejections',
     data: 1,
     shape: (plan) => ({
       guarded: true,
@@ -100,7 +101,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
   {
     name: 'odd-values',
     title:
-      'malformed, deep and large values under reserved keys, with restarts and snapshots: apply is total',
+      'malformed, deep and large values under reserved keys, with restarts and snapshots: apply never throws',
     data: 1,
     shape: (plan) => ({
       alpha: 2,
@@ -132,7 +133,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
   },
   {
     name: 'leaders-take-turns',
-    title: 'a replica that led through an idle time leads again: no lease ends early',
+    title: 'a replica that led through an idle period is reelected: no lease expires early',
     replicasMin: 2,
     data: 3,
     // The first leader leads through a long idle period, during which its clock keeps running. Then others become

@@ -25,7 +25,7 @@ export const CRASHES: readonly Scenario[] = [
   },
   {
     name: 'kill-after-sync',
-    title: 'processes die after the sync and before the answer',
+    title: 'processes die after the sync and before the response',
     replicasMin: 1,
     faults: crashes('all', 'write'),
   },
@@ -37,7 +37,7 @@ export const CRASHES: readonly Scenario[] = [
   },
   {
     name: 'torn-tail',
-    title: 'processes die during a write, which may or may not be on disk; the side file may be older',
+    title: 'processes die during a write, which may or may not be on disk; the ack file may be stale',
     replicasMin: 1,
     faults: crashes('some', null),
   },
@@ -53,7 +53,7 @@ export const CRASHES: readonly Scenario[] = [
   },
   {
     name: 'quick-restarts',
-    title: 'replicas restart faster than anybody notices',
+    title: 'replicas restart faster than their peers notice',
     replicasMin: 2,
     shape: ({ weather }) => ({ weather: { ...weather, delayMs: 5, jitterMs: 20 } }),
     faults: every(2200, 8, (dice, atMs) => rapidRestarts(dice, atMs + dice.between(0, 1000))),
@@ -72,7 +72,7 @@ export const CRASHES: readonly Scenario[] = [
   },
   {
     name: 'rolling-upgrade',
-    title: 'founders of an older release are upgraded one after the other, while leaders die',
+    title: 'founding members on an older release are upgraded one after the other, while leaders die',
     replicasMin: 2,
     shape: ({ replicas }) => ({ upgradedMs: times(replicas, (i) => 2000 + (i * 16_000) / replicas) }),
     data: 2,
@@ -89,7 +89,7 @@ export const CRASHES: readonly Scenario[] = [
     expect: ({ founders }) => {
       const levels = founders.map(({ replica }) => replica?.status().level);
       if (levels.some((level) => level !== LEVEL))
-        throw liveness('level', `the level of the cluster was not raised: ${levels.join(', ')}`);
+        throw liveness('level', `the cluster version was not raised: ${levels.join(', ')}`);
     },
   },
   {

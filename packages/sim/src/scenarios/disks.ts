@@ -23,7 +23,7 @@ function expectRollbackDetected(run: EndedRun): void {
 export const DISKS: readonly Scenario[] = [
   {
     name: 'flipped-bits',
-    title: 'bits flip in the log, the state, the side file or the identity',
+    title: 'bits flip in the log, the state, the ack file or the identity file',
     faults: often(2, 6, (dice) => ({
       kind: 'flip-bit',
       replica: dice.anybody(),
@@ -35,8 +35,7 @@ export const DISKS: readonly Scenario[] = [
   },
   {
     name: 'late-disks',
-    title:
-      'after a power cut the disks answer later than the machines: the starts wait, and nothing is set aside',
+    title: 'after a power failure the disks are slow to respond: startup waits, and nothing is quarantined',
     replicasMin: 1,
     faults: at([2000, 11_000], (dice, atMs) => [
       { kind: 'crash-all', downMs: 1, writes: 'some', atMs },
@@ -52,7 +51,7 @@ export const DISKS: readonly Scenario[] = [
   },
   {
     name: 'damaged-source',
-    title: 'a bit flips in the log or state of a leader that a newcomer has to learn from',
+    title: 'a bit flips in the log or state of a leader from which a new member must catch up',
     replicasMin: 5,
     // With even seeds, the leader has truncated the slots from its log, so the new replica needs a snapshot. With odd
     // seeds, the log is never truncated.
@@ -132,7 +131,7 @@ export const DISKS: readonly Scenario[] = [
     expect: (run) => {
       expectRollbackDetected(run);
       if (!run.rollbacks.wasNoticeable)
-        throw safety('S5', 'no follower had heard of what the leader knew was written');
+        throw safety('S5', 'no follower had seen a write that the restored directory lacks');
     },
   },
   {
@@ -142,7 +141,7 @@ export const DISKS: readonly Scenario[] = [
     faults: apart((dice) => ({ kind: 'diverge', replica: dice.anybody() })),
     expect: ({ states }) => {
       const [replica] = states.unrepaired;
-      if (replica !== undefined) throw safety('S12', `replica ${replica} goes on with a diverged state`);
+      if (replica !== undefined) throw safety('S12', `replica ${replica} continues with a diverged state`);
     },
   },
   {
@@ -218,7 +217,7 @@ export const DISKS: readonly Scenario[] = [
   },
   {
     name: 'snapshots-given-up',
-    title: 'two followers with full disks give up their snapshots, then a newcomer needs one',
+    title: 'two followers with full disks abandon their snapshots, then a new member needs one',
     replicasMin: 4,
     shape: (plan) => ({ ...kvdTiming(plan), ...shortLogs() }),
     faults: (dice, { calmMs }) =>
@@ -252,7 +251,7 @@ export const DISKS: readonly Scenario[] = [
   },
   {
     name: 'slow-everything',
-    title: 'disks are slow or stuck, processes are paused and clients are slow: the rest goes on',
+    title: 'disks are slow or stuck, processes are paused and clients are slow: the others make progress',
     shape: (plan) => clientsWith(plan, { slowMs: 100 }),
     faults: often(3, 8, (dice) => {
       const replica = dice.anybody();

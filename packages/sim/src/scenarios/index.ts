@@ -39,7 +39,7 @@ export function scenarioNamed(name: string): Scenario | undefined {
 export function planOf(seed: number, replicas: number | null, name: string | null): Plan {
   if (name === null) return randomPlan(seed, replicas);
   const scenario = scenarioNamed(name);
-  if (scenario === undefined) throw new Error(`there is no scenario ${name}`);
+  if (scenario === undefined) throw new Error(`unknown scenario "${name}"`);
   const { replicasMin = 3, shape, data, moves = (atMs) => atMs } = scenario;
   const random = new Random(seed, `scenario ${name}`);
   const size = replicas ?? Math.max(replicasMin, random.pick([3, 3, 3, 5, 4, 2, 1, 7]));

@@ -24,7 +24,7 @@ function expectDone(...types: readonly PlannedMemberChange['type'][]): (run: End
       const wanted = plan.faults.some((fault) => fault.kind === 'members' && fault.ask.type === type);
       const name = type === 'replace' ? 'add' : type;
       const done = operator.finished.some(({ change, refused }) => change.type === name && refused === '');
-      if (wanted && !done) throw liveness('members', `no ${type} was done`);
+      if (wanted && !done) throw liveness('members', `no ${type} change was completed`);
     }
   };
 }
@@ -106,7 +106,7 @@ export const MEMBERS: readonly Scenario[] = [
   },
   {
     name: 'leader-removed',
-    title: 'the leader is removed while its values are under way; a spare takes its place',
+    title: 'the leader is removed while its proposals are in flight; a spare replaces it',
     replicasMin: 4,
     shape: withSpares(1),
     faults: (dice, plan) => {
@@ -121,7 +121,7 @@ export const MEMBERS: readonly Scenario[] = [
   },
   {
     name: 'two-changes',
-    title: 'two changes are asked for at once and done one after the other',
+    title: 'two membership changes are requested at once and applied in sequence',
     shape: withSpares(2),
     faults: thrice((dice, atMs) => [
       add(atMs, dice.spare),
@@ -172,7 +172,7 @@ export const MEMBERS: readonly Scenario[] = [
   },
   {
     name: 'all-replaced',
-    title: 'every founder is replaced, one after the other, while leaders die',
+    title: 'every founding member is replaced, one after the other, while leaders die',
     shape: (plan) => withSpares(Math.min(3, 9 - plan.replicas))(plan),
     faults: (dice, { replicas }) =>
       dice.ids.slice(0, 4).flatMap((leaves) => {
@@ -184,7 +184,7 @@ export const MEMBERS: readonly Scenario[] = [
   },
   {
     name: 'moved',
-    title: 'members change, and then all machines come back at the addresses of others: they find each other',
+    title: 'members change, and then all machines restart with swapped addresses: they find each other',
     shape: withSpares(1),
     faults: (dice) => {
       const move = (atMs: number): Fault => ({ kind: 'move', downMs: dice.elections(0, 4), atMs });
@@ -231,7 +231,7 @@ export const MEMBERS: readonly Scenario[] = [
   },
   {
     name: 'second-process',
-    title: 'a second process with the number of a running replica is not admitted',
+    title: 'a second process with the id of a running replica is not admitted',
     faults: (dice) => ({
       kind: 'twin',
       replica: dice.pick(['leader', dice.founder()]),

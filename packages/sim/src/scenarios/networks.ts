@@ -17,28 +17,29 @@ function expectFailover({ plan, leaderships }: EndedRun): void {
     const next = leaderships.find((leadership) => leadership.atMs > atMs);
     if (next !== undefined && next.atMs <= atMs + FAILOVER_MS) continue;
     const when = next === undefined ? 'never' : `${(next.atMs - atMs).toFixed(0)} ms later`;
-    throw liveness('failover', `the leader was hit at ${atMs.toFixed(0)} ms, the next one led ${when}`);
+    throw liveness('failover', `the leader failed at ${atMs.toFixed(0)} ms; next election won: ${when}`);
   }
 }
 
 export const NETWORKS: readonly Scenario[] = [
   {
     name: 'leader-cut-off',
-    title: 'the leader is cut off: it serves no linearizable read, and the rest elects within 2 s',
+    title:
+      'the leader is partitioned: it serves no linearizable read, and the others elect a leader within 2 s',
     shape: kvdTiming,
     faults: apart((dice) => cutOff('leader', 3000, 0, dice.chance(0.5))),
     expect: expectFailover,
   },
   {
     name: 'leader-paused',
-    title: 'the leader is paused: the rest elects within 2 s',
+    title: 'the leader is paused: the others elect a leader within 2 s',
     shape: kvdTiming,
     faults: apart(() => ({ kind: 'pause', replica: 'leader', forMs: 3000 })),
     expect: expectFailover,
   },
   {
     name: 'leader-wakes-up-alone',
-    title: 'the leader is paused and wakes up cut off: no read is stale',
+    title: 'the leader is paused and resumes partitioned: no read is stale',
     faults: at([2000, 6000, 10_000, 14_000], pausedLeader),
   },
   {
@@ -85,7 +86,7 @@ export const NETWORKS: readonly Scenario[] = [
   },
   {
     name: 'two-leaders',
-    title: 'a cut-off leader accepts alone and its successor dies early: the higher ballot wins',
+    title: 'a partitioned leader accepts alone and its successor dies early: the higher ballot wins',
     shape: (plan) => ({
       alpha: 32,
       inFlightSlots: 8,

@@ -36,7 +36,8 @@ export const ROLE_KILLS: readonly Scenario[] = [
   },
   {
     name: 'snapshots-and-roles',
-    title: 'roles are killed, states fail, leaders stop and messages repeat while snapshots are under way',
+    title:
+      'roles are killed, states fail, leaders stop and messages are duplicated during snapshot transfers',
     shape: ({ weather }) => ({
       alpha: 2,
       inFlightSlots: 2,

@@ -43,7 +43,8 @@ export const WITNESSES: readonly Scenario[] = [
   },
   {
     name: 'witness-far-behind',
-    title: 'a witness is away until the logs are cut past it, while data replicas return and lose disks',
+    title:
+      'a witness is away until the logs are truncated past it, while data replicas return and lose disks',
     shape: withWitnesses,
     faults: at([2000, 9000, 15_000], (dice, atMs) => {
       const witness = dice.plan.replicas;
@@ -83,7 +84,7 @@ export const WITNESSES: readonly Scenario[] = [
   },
   {
     name: 'witness-joins',
-    title: 'a witness joins, or replaces a data replica, while another one lags and the logs are cut',
+    title: 'a witness joins, or replaces a data replica, while another one lags and the logs are truncated',
     shape: ({ replicas }) => ({ spares: 1, witnesses: [replicas + 1], ...shortLogs() }),
     faults: (dice) => {
       const beginMs = dice.between(5000, 7000);

@@ -2,7 +2,7 @@
 import type { Command, ErrorCode, Origin, Request, Response, TokenId } from '@kvd/protocol';
 import type { VirtualClock } from '../run/clock.js';
 import type { History } from '../checkers/history.js';
-import type { Ledger } from '../checkers/ledger.js';
+import type { Ledger } from '../checkers/client-guarantees.js';
 import type { ClientPlan } from '../plan/plan.js';
 
 /**

@@ -37,7 +37,7 @@ import {
 import type { VirtualClock } from '../run/clock.js';
 import type { History } from '../checkers/history.js';
 import { isCheckedRead } from '../checkers/responses.js';
-import type { Ledger } from '../checkers/ledger.js';
+import type { Ledger } from '../checkers/client-guarantees.js';
 import type { ClientPlan, Operation } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 import { safety } from '../checkers/violation.js';
@@ -82,7 +82,7 @@ interface Call {
 const SWITCH_PROBABILITY = 0.03;
 /** Limits so high that they never hold back an operation. */
 const BOUNDS = { inFlightMax: 1e6, inFlightBytesMax: 1e12, queueMax: 1e6, queueBytesMax: 1e12 };
-const NOBODY_LISTENS = errorResponse('KVD_UNAVAILABLE', 'nobody listens');
+const NOBODY_LISTENS = errorResponse('KVD_UNAVAILABLE', 'the replica is not listening');
 const SESSION_DEADLINE_MS = 600_000;
 /**
  * The options for the Sender's internal requests. A session keep-alive may arrive late. It shares its sequence number
@@ -277,7 +277,7 @@ export class SimClient implements Caller, SenderHost<SimConnection> {
     const { clock, plan, ledger } = this;
     const call = this.calls.get(operation) ?? OWN_CALL;
     if (call.retrySafe === false && (operation.uncertain || operation.outstanding > 1))
-      throw new KvdError('KVD_OUTCOME_UNKNOWN', 'it has no number, and must not be sent again');
+      throw new KvdError('KVD_OUTCOME_UNKNOWN', 'the request has no sequence number and must not be retried');
     const request = { ...operation.request(clock.nowMs), timeoutMs: plan.attemptMs };
     const to = call.only ?? line.to;
     const sentMs = clock.nowMs;
@@ -297,7 +297,7 @@ export class SimClient implements Caller, SenderHost<SimConnection> {
       const isExpected = (code: ErrorCode): boolean =>
         ERRORS[code].retry || code === 'KVD_SESSION_EXPIRED' || (call.accepts?.includes(code) ?? false);
       if (error !== null && !isExpected(error.code))
-        throw safety('answers', `client ${this.id} was answered ${error.code}: ${error.message}`);
+        throw safety('answers', `client ${this.id} got the unexpected error ${error.code}: ${error.message}`);
       call.answered = { response, sentMs };
       if (call.only === undefined) this.followUp(request, to);
       deliver(response);

@@ -1,6 +1,6 @@
 /**
  * Workload operations for historical reads and paginated range reads. Every response is checked as it arrives
- * (judges/responses.ts).
+ * (checkers/responses.ts).
  */
 import {
   type Consistency,
@@ -9,7 +9,7 @@ import {
   NON_SYSTEM_RANGES,
   type ScanRequest,
 } from '@kvd/protocol';
-import { text } from '../reference/plain-txn.js';
+import { text } from '../reference/txn-model.js';
 import type { PlainRange } from '../reference/versions.js';
 import type { Caller } from './caller.js';
 import { BANK, bytes, bytesOf, ENTIRE_KEYSPACE, keyAt } from './keys.js';

@@ -47,7 +47,7 @@ export function guardedBy(lock: string): string {
   return `guarded-${lock}`;
 }
 
-/** The queue whose keys are written directly, bypassing the queue API (odd-writer.ts). */
+/** The queue whose keys are written directly, bypassing the queue API (fuzzer.ts). */
 export const ODD_QUEUE = 'odd';
 
 export const ENTIRE_KEYSPACE = { from: '', to: '' } as const;

@@ -4,7 +4,7 @@
  * lease has expired and then writes once more, as a paused process would.
  */
 import { op } from '@kvd/protocol';
-import { work } from './jobs.js';
+import { work } from './queue-worker.js';
 import { bytes, guardedBy, lockAt } from './keys.js';
 import { mutateOnce, resultOf, type Task } from './requests.js';
 import type { TxnParts } from './transactions.js';

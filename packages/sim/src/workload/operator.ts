@@ -140,7 +140,7 @@ export class Operator {
 
   private begin(change: MemberChange, latestMs: number): void {
     const { clock, plan, journal } = this.world;
-    journal.say('operator', () => `wants ${JSON.stringify(change)}`);
+    journal.say('operator', () => `requests ${JSON.stringify(change)}`);
     const deadlineMs = Math.min(latestMs, clock.nowMs + plan.electionTimeoutMs * 40);
     const asked = { change, deadlineMs, refusals: 0, lingersMs: 0, lastAsked: 0, over: false };
     this.asked.push(asked);
@@ -188,10 +188,13 @@ export class Operator {
       return;
     }
     if (response.type !== 'error')
-      throw safety('answers', `a request about members was answered ${response.type}`);
+      throw safety('answers', `a membership request got the unexpected response ${response.type}`);
     const isRefusal = response.code === 'KVD_MEMBERS_REFUSED';
     if (!isRefusal && !ERRORS[response.code].retry)
-      throw safety('answers', `${JSON.stringify(change)} was answered ${response.code}: ${response.message}`);
+      throw safety(
+        'answers',
+        `${JSON.stringify(change)} got the unexpected error ${response.code}: ${response.message}`,
+      );
     if (isRefusal) asked.refusals += 1;
     if (asked.refusals > REFUSALS_MAX) {
       asked.over = true;
@@ -213,7 +216,7 @@ export class Operator {
       .map(({ replicaId, role, incarnation }) => `${replicaId} ${role} ${incarnation}`)
       .join(', ');
     if (entry === undefined || shown !== right)
-      throw safety('answers', `by slot ${slot} the members are ${right}, but a report says ${shown}`);
+      throw safety('answers', `as of slot ${slot} the members are ${right}, but a report says ${shown}`);
     if (done && !rules.isKnown(entry))
       throw safety(
         'done',

@@ -10,10 +10,10 @@ import type { Caller } from './caller.js';
 import { DATA } from './data.js';
 import { hold } from './lock-holder.js';
 import { bytes, bytesOf, keyAt } from './keys.js';
-import { performOddWriter } from './odd-writer.js';
+import { performOddWriter } from './fuzzer.js';
 import { HISTORICAL_READS } from './historical-reads.js';
 import { keyed, mutateOnce, recorded, scanOf, type Task } from './requests.js';
-import { performRights } from './rights.js';
+import { performRights } from './token-lifecycle.js';
 import { performTenant } from './tenant.js';
 
 const PERFORMERS: Record<OperationKind, (task: Task) => void> = {

@@ -1,7 +1,7 @@
 /**
  * The quota workload. A tenant is a token with a quota: it writes keys, journal entries and jobs until it is rejected,
  * and deletes some of them again. Tenants overwrite each other's keys while an admin changes their quotas and
- * permissions. The reference model (plain-quotas.ts) determines which writes must be rejected, and each token's usage
+ * permissions. The reference model (quota-model.ts) determines which writes must be rejected, and each token's usage
  * after each slot.
  */
 import { type Command, type Grant, NO_ORIGIN, op, tokenIdOf, type TxnOperation } from '@kvd/protocol';

@@ -173,7 +173,9 @@ export class SimWatcher {
       case 'created':
         if (this.next === 0) this.next = message.revision + 1;
         if (message.revision !== this.next - 1)
-          throw this.wrong(`asked for revision ${this.next} on, and gets those after ${message.revision}`);
+          throw this.wrong(
+            `requested events from revision ${this.next}, but the watch starts after ${message.revision}`,
+          );
         this.previous = message.revision;
         return;
       case 'events':
@@ -181,7 +183,7 @@ export class SimWatcher {
       case 'progress': {
         const missed = this.expected(message.revision)[this.partial];
         if (missed !== undefined)
-          throw this.wrong(`was told all through ${message.revision}, but not ${missed}`);
+          throw this.wrong(`received progress through revision ${message.revision}, but missed ${missed}`);
         if (message.revision >= this.next) this.partial = 0;
         this.next = Math.max(this.next, message.revision + 1);
         return;
@@ -193,13 +195,13 @@ export class SimWatcher {
 
   private takeEvents({ previous, revision, more, events }: Extract<WatchMessage, { type: 'events' }>): void {
     if (previous !== this.previous)
-      throw this.wrong(`a batch names ${previous} as the one before, that was ${this.previous}`);
+      throw this.wrong(`a batch names ${previous} as its predecessor, expected ${this.previous}`);
     this.previous = revision;
     const expected = this.expected(revision).slice(this.partial);
     const shown = events.map((event) => showEvent(revisionOf(event), event));
     for (const [i, event] of shown.entries())
-      if (event !== expected[i]) throw this.wrong(`is told ${event}, and not ${expected[i] ?? 'nothing'}`);
-    if (!more && shown.length < expected.length) throw this.wrong(`is not told ${expected[shown.length]}`);
+      if (event !== expected[i]) throw this.wrong(`received ${event}, expected ${expected[i] ?? 'nothing'}`);
+    if (!more && shown.length < expected.length) throw this.wrong(`missed ${expected[shown.length]}`);
     if (more) {
       const before = revision > this.next ? 0 : this.partial;
       this.partial = before + events.filter((event) => revisionOf(event) === revision).length;
@@ -214,13 +216,13 @@ export class SimWatcher {
     const compactRevision = this.world.reference.compactRevisionOf(this.range);
     if (code === 'KVD_BAD_REQUEST') throw this.wrong(`was ended: ${message}`);
     if (code === 'KVD_COMPACTED') {
-      if (this.next > compactRevision) throw this.wrong(`was told that it is compacted: ${message}`);
+      if (this.next > compactRevision) throw this.wrong(`was wrongly ended as compacted: ${message}`);
       if (resumeRevision > compactRevision + 1)
-        throw this.wrong(`is to go on at ${resumeRevision}, though only ${compactRevision} is compacted`);
+        throw this.wrong(`must resume at ${resumeRevision}, but the compact revision is ${compactRevision}`);
       this.next = Math.max(this.next, resumeRevision);
     } else if (this.next > 0) {
       const missed = this.expected(resumeRevision - 1)[this.partial];
-      if (missed !== undefined) throw this.wrong(`is to go on at ${resumeRevision} without ${missed}`);
+      if (missed !== undefined) throw this.wrong(`must resume at ${resumeRevision}, which skips ${missed}`);
     }
     this.link?.close();
     this.link = null;

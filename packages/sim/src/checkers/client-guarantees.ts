@@ -66,11 +66,17 @@ export class Ledger {
   judgeResult(command: Uint8Array, response: Response): void {
     if (response.type === 'error') return;
     if (response.type !== 'result' || !this.log.gave(command, response.result))
-      throw safety('answers', `a mutation was answered ${describe(response)}, which the log never gave it`);
+      throw safety(
+        'answers',
+        `a mutation returned ${describe(response)}, which applying the log never produced`,
+      );
     const fate = this.reportedOutcomes.get(crc32(command));
     const wasDone = response.result.type !== 'error';
     if (fate?.status === 'never' && wasDone)
-      throw safety('outcome', `${fate.name} was said never to be applied, but was: ${describe(response)}`);
+      throw safety(
+        'outcome',
+        `${fate.name} was reported as never applied, but returned ${describe(response)}`,
+      );
   }
 
   judgeRead(request: Read, response: Response, floor: number): void {
@@ -114,7 +120,7 @@ export class Ledger {
     if (passedMs * time.fastest + slackMs < acknowledgedLease.ttlMs)
       throw safety(
         'lease',
-        `lease ${lease} of ${acknowledgedLease.ttlMs} ms ended ${passedMs.toFixed(1)} ms after the last sign of life was sent`,
+        `lease ${lease} of ${acknowledgedLease.ttlMs} ms expired ${passedMs.toFixed(1)} ms after its last keep-alive was sent`,
       );
   }
 
@@ -153,7 +159,10 @@ export class Ledger {
   judgeBank(balances: readonly number[], revision: number): void {
     const sum = balances.reduce((total, balance) => total + balance, 0);
     if (balances.length === 0 || (balances.length === ACCOUNTS && sum === ACCOUNTS * FUNDS)) return;
-    throw safety('bank', `at revision ${revision} there were ${balances.join(' + ')} in the bank`);
+    throw safety(
+      'bank',
+      `at revision ${revision} the balances ${balances.join(' + ')} do not add up to ${ACCOUNTS * FUNDS}`,
+    );
   }
 
   /** Checks locks and counters at the end of the run. */
@@ -165,7 +174,7 @@ export class Ledger {
       if (later !== undefined)
         throw safety(
           'fencing',
-          `a write with token ${token} of ${lock} got revision ${revision}, after ${later.token} had taken it`,
+          `a write with token ${token} of ${lock} got revision ${revision}, after token ${later.token} had acquired the lock`,
         );
     }
     for (const index of [0, 1]) this.checkCounter(counterAt(index));
@@ -177,7 +186,7 @@ export class Ledger {
     if (count >= acknowledged && count <= acknowledged + unknown) return;
     throw safety(
       'counter',
-      `${counter} is ${count}; ${acknowledged} increments were acknowledged, and the fate of ${unknown} is unknown`,
+      `${counter} is ${count}; ${acknowledged} increments were acknowledged, and ${unknown} have an unknown outcome`,
     );
   }
 }

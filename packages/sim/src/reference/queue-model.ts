@@ -11,7 +11,7 @@ import {
   type Versions,
   whole,
 } from './versions.js';
-import { digits, putEntry } from './plain-txn.js';
+import { digits, putEntry } from './txn-model.js';
 
 export interface PlainMoment {
   readonly clusterMs: number;

@@ -79,8 +79,8 @@ export function performRights(task: Task): void {
   };
   const useIt: CallCallback = (outcome, response) => {
     if (outcome === 'refused')
-      throw safety('rights', `${name} was refused what it has a right to: ${JSON.stringify(response)}`);
-    put('other', mustFail('wrote a key that it has no right to', revokeWhileUsed));
+      throw safety('rights', `${name} was denied a permitted write: ${JSON.stringify(response)}`);
+    put('other', mustFail('wrote a key without permission', revokeWhileUsed));
   };
   send(
     create,

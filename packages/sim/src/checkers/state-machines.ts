@@ -129,10 +129,10 @@ export class StateChecker {
       return;
     }
     if (known.results !== applied.results)
-      throw safety('S6', `${who} got other results than another replica`);
+      throw safety('S6', `${who} produced different results from another replica`);
     known.stateHash ??= applied.stateHash;
     if (applied.stateHash !== null && known.stateHash !== applied.stateHash)
-      throw safety('S12', `${who} has the state ${applied.stateHash}, another replica ${known.stateHash}`);
+      throw safety('S12', `${who} has state hash ${applied.stateHash}, another replica ${known.stateHash}`);
     if (known.revision !== applied.revision)
       throw safety('S12', `${who} is at revision ${applied.revision}, another replica at ${known.revision}`);
   }
@@ -161,11 +161,14 @@ export class StateChecker {
     const { commands } = batch;
     const { revision, compactRevision } = state;
     if (results.length !== commands.length)
-      throw safety('S6', `slot ${slot} holds ${commands.length} commands and gave ${results.length} results`);
+      throw safety(
+        'S6',
+        `slot ${slot} holds ${commands.length} commands but produced ${results.length} results`,
+      );
     if (state.clusterMs > this.nowMs() * this.fastest + 1)
       throw safety(
         'cluster-time',
-        `slot ${slot} moved the cluster's clock to ${state.clusterMs} ms, it is ${this.nowMs()}`,
+        `slot ${slot} advanced cluster time to ${state.clusterMs} ms, but only ${this.nowMs()} ms have passed`,
       );
     for (const [i, command] of commands.entries()) {
       const result = results[i] as CommandResult;
@@ -200,7 +203,7 @@ export class StateChecker {
     const { counter, replicaId } = ballot;
     throw safety(
       'overtaken',
-      `slot ${slot} had an effect, although its ballot ${counter}.${replicaId} was overtaken`,
+      `slot ${slot} had an effect, although its ballot ${counter}.${replicaId} was superseded`,
     );
   }
 
@@ -249,7 +252,7 @@ function checkAgainstModel(
     if (shown !== expected) throw safety('model', `slot ${slot}: a ${type} gave ${shown}, not ${expected}`);
   }
   const show = (at: number, all: number, programs: number): string =>
-    `revision ${at}, compacted ${all}, of programs ${programs}`;
+    `revision ${at}, compacted ${all}, system keys compacted ${programs}`;
   const shown = show(state.revision, state.compactRevision, state.compactRevisionOf(ALL_BYTES));
   const { revision, compactRevision } = reference;
   const expected = show(revision, compactRevision, reference.compactRevisionOf(ENTIRE_KEYSPACE));

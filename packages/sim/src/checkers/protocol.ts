@@ -114,7 +114,7 @@ export class ProtocolChecker {
     if ((batch.cutThrough ?? 0) > durableThrough) {
       throw safety(
         'S9',
-        `replica ${identity.replicaId} cut its log through ${batch.cutThrough}, its state is on disk through ${durableThrough}`,
+        `replica ${identity.replicaId} truncated its log through slot ${batch.cutThrough}, but its state is on disk only through ${durableThrough}`,
       );
     }
     for (const entry of batch.entries) {
@@ -168,7 +168,7 @@ export class ProtocolChecker {
     if (slot < cutThrough)
       throw safety(
         'S9',
-        `replica ${identity.replicaId} put a snapshot of slot ${slot} in the place of its state, its log is cut through ${cutThrough}`,
+        `replica ${identity.replicaId} installed a snapshot of slot ${slot}, but its log is truncated through ${cutThrough}`,
       );
   }
 
@@ -193,7 +193,7 @@ export class ProtocolChecker {
           if (at === undefined || before(at, message.ballot))
             throw safety(
               'S1',
-              `${who} says that it accepted slot ${slot} at ${show(message.ballot)}; its disk does not`,
+              `${who} reported accepting slot ${slot} at ${show(message.ballot)}, but that is not on its disk`,
             );
         }
         directory.told = highest(directory.told, message.ballot);
@@ -223,7 +223,7 @@ export class ProtocolChecker {
     if (chosen !== hash)
       throw safety(
         'agreement',
-        `replica ${identity.replicaId} applied ${hash} in slot ${slot}; chosen was ${chosen}`,
+        `replica ${identity.replicaId} applied ${hash} in slot ${slot}, but ${chosen} was chosen`,
       );
   }
 
@@ -259,7 +259,7 @@ export class ProtocolChecker {
     if (right !== hash)
       throw safety(
         'agreement',
-        `replica ${replicaId} has ${hash} on disk as chosen in slot ${slot}; chosen was ${right ?? 'nothing'}`,
+        `replica ${replicaId} has ${hash} on disk as chosen in slot ${slot}, but ${right ?? 'nothing'} was chosen`,
       );
   }
 
@@ -295,7 +295,7 @@ export class ProtocolChecker {
     if (configuration === null)
       throw safety(
         'S11',
-        `replica ${replicaId} accepted slot ${slot} before slot ${chain.chosenThrough + 1} was chosen, when nobody can know who votes on it`,
+        `replica ${replicaId} accepted slot ${slot} before slot ${chain.chosenThrough + 1} was chosen, when its voters cannot be known`,
       );
     return configuration;
   }
@@ -315,7 +315,7 @@ export class ProtocolChecker {
     if (promised === null || before(promised, ballot))
       throw safety(
         'S1',
-        `replica ${identity.replicaId} ${what} ${show(ballot)}, its disk holds ${promised ? show(promised) : 'nothing'}`,
+        `replica ${identity.replicaId} ${what} ${show(ballot)}, but its disk holds ${promised ? show(promised) : 'nothing'}`,
       );
   }
 

@@ -4,12 +4,12 @@
  */
 import type { EndedRun, Scenario } from '../scenarios/scenario.js';
 import { bytes } from '../workload/keys.js';
-import { PROBE_CLIENT } from '../workload/probe.js';
+import { PROBE_CLIENT } from '../workload/liveness-probe.js';
 import type { SimWatcher } from '../workload/watcher.js';
 import { checkFinalState } from './responses.js';
 import type { ConvergenceCheck } from './convergence.js';
 import { type History, readOf } from './history.js';
-import type { Ledger } from './ledger.js';
+import type { Ledger } from './client-guarantees.js';
 import { checkSequenceNumbers } from './sequence-numbers.js';
 import { liveness } from './violation.js';
 
@@ -48,7 +48,7 @@ function mustHaveRecovered({ census, history, states, reference, watchers, hasCa
     ({ client, outcome }) => client >= PROBE_CLIENT && outcome !== 'ok',
   );
   if (unanswered !== undefined)
-    throw liveness('answers', `replica ${unanswered.client - PROBE_CLIENT} does not answer`);
+    throw liveness('answers', `replica ${unanswered.client - PROBE_CLIENT} does not respond`);
   if (!hasCaughtUp) {
     const where = census.members.map(
       (host) => `replica ${host.id} ${host.phase} ${host.state?.appliedThrough ?? '-'}`,
@@ -57,7 +57,7 @@ function mustHaveRecovered({ census, history, states, reference, watchers, hasCa
   }
   // Long after the last fault, all leases must have expired and every watcher must have received all events.
   if (reference.leases.size > 0)
-    throw liveness('lease', `leases ${[...reference.leases.keys()].join(', ')} do not end`);
+    throw liveness('lease', `leases ${[...reference.leases.keys()].join(', ')} did not expire`);
   const behind = watchers.find((watcher) => !watcher.hasCaughtUp);
   if (behind !== undefined) throw liveness('watch', behind.describe());
 }

@@ -28,7 +28,7 @@ export function writeAsAtLevel(log: LogStore, level: number): void {
 export const WRITE_AHEAD_BUGS: readonly Bug[] = [
   {
     name: 'room-reused-early',
-    title: 'the file is written over before the database has its writes',
+    title: 'the WAL is overwritten before the database has its writes',
     scenario: 'power-cut',
     ...inClass(anyWal, 'write', (write, ahead) => {
       if (ahead.position === ahead.file.bytes) ahead.position = 0;
@@ -37,7 +37,7 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
   },
   {
     name: 'reads-miss-the-file',
-    title: 'reads of the log see the database alone',
+    title: 'log reads ignore the WAL',
     scenario: 'torn-tail',
     log: (log) =>
       wrap(log, 'read', (read) => (...reading) => {
@@ -50,19 +50,19 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
   },
   {
     name: 'file-left-out',
-    title: 'the verification reads the database alone',
+    title: 'verification ignores the WAL',
     scenario: 'power-cut',
     ...inClass(anyWal, 'unwritten', () => () => []),
   },
   {
     name: 'file-before-level',
-    title: 'the file is used while an older release may come back',
+    title: 'the WAL is used while a downgrade is still possible',
     scenario: 'rolling-upgrade',
     log: (log) => writeAsAtLevel(log, WRITE_AHEAD_LEVEL),
   },
   {
     name: 'earlier-round-replayed',
-    title: 'a start takes the writes of earlier rounds for new ones',
+    title: 'WAL replay treats the writes of earlier rounds as new',
     scenario: 'torn-tail',
     ...inClass(
       anyWal,
@@ -74,7 +74,7 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
   },
   {
     name: 'file-hides-full-disk',
-    title: 'what the database has no room for goes to the file',
+    title: 'a write that the full database rejects goes to the WAL',
     scenario: 'disk-full',
     ...inClass(
       anyWal,
