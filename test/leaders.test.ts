@@ -5,7 +5,8 @@
  */
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
-import { decodePeerFrame, encodePeerMessage, type LeaderBallot } from '@kvd/replica';
+import { decodePeerFrame, encodePeerMessage } from '@kvd/replica';
+import { KvState } from '@kvd/state';
 import { test } from 'tap';
 import { defaultOptions } from './support/default-options.js';
 import { type Answer, HandCluster } from './support/hand-cluster.js';
@@ -248,11 +249,11 @@ test('a new leader continues the cluster time of the state, even if a request ar
 test('a leader whose ballot is below the one in the state takes a higher one before it proposes', async (t) => {
   const cluster = await HandCluster.start(await defaultOptions());
   // As if all members had been replaced by ones that never saw the old ballots.
-  for (const id of cluster.others())
-    (cluster.at(id).state as unknown as { model: { leader: LeaderBallot } }).model.leader = {
-      counter: 50,
-      replicaId: 9,
-    };
+  for (const id of cluster.others()) {
+    const { state } = cluster.at(id);
+    if (!(state instanceof KvState)) throw new Error(`replica ${id} is a witness`);
+    state.model.leader = { counter: 50, replicaId: 9 };
+  }
   const [leader] = cluster.leaders() as [ReplicaId];
   t.match(cluster.done(cluster.mutate(leader, COUNT)), { type: 'txn' });
   t.equal(counterAt(cluster, leader), '1');

@@ -7,9 +7,10 @@ import { spawnSync } from 'node:child_process';
 import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { fileURLToPath, pathToFileURL } from 'node:url';
+import { fileURLToPath } from 'node:url';
 import { test } from 'tap';
 import ts from 'typescript';
+import { compilePlant, PLANTS_DIRECTORY } from './support/plant.js';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
 
@@ -237,19 +238,19 @@ test('the test runner reports any kind of failure by name, then the total, and l
   t.end();
 });
 
-test('every bug that the drills plant still finds the module that it patches', (t) => {
-  const folder = path.join(root, 'test/support/plants');
-  const imports = fs
-    .readdirSync(folder)
-    .map((name) => `--import=${pathToFileURL(path.join(folder, name)).href}`);
-  for (const program of ['/bin/kvd', '/bin/kvctl']) {
-    // A planted bug checks only the program's name, so the program need not run.
-    const { status, stderr } = spawnSync(process.execPath, [...imports, '-e', '', program], {
+test('every bug that tests plant in processes finds its target, and only in the intended program', async (t) => {
+  const names = fs.readdirSync(PLANTS_DIRECTORY).map((file) => path.basename(file, '.ts'));
+  const plants = await Promise.all(names.map((name) => compilePlant(name)));
+  // A planted bug checks only the program's name, so the program need not run.
+  const start = (program: string) =>
+    spawnSync(process.execPath, [...plants.map(({ nodeOption }) => nodeOption), '-e', '', program], {
       encoding: 'utf8',
     });
-    t.equal(status, 0, `${program}: ${stderr}`);
-  }
-  t.end();
+  t.equal(start('/bin/kvctl').status, 0);
+  t.notOk(plants.some((plant) => plant.wasInstalled()));
+  const { status, stderr } = start('/bin/kvd');
+  t.equal(status, 0, stderr);
+  t.ok(plants.every((plant) => plant.wasInstalled()));
 });
 
 test('the check for nondeterministic code finds every forbidden name', (t) => {

@@ -5,9 +5,9 @@
  */
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { t as root, type Test, test } from 'tap';
-import { kvctlBin, type RunResult, root as repository, runProgram } from '../support/cluster.js';
+import { kvctlBin, type RunResult, runProgram } from '../support/cluster.js';
+import { compilePlant } from '../support/plant.js';
 import { testSeed } from '../support/random.js';
 
 interface Verdict {
@@ -135,8 +135,8 @@ async function runPlanted(
 ): Promise<{ line: Verdict; page: string }> {
   const dir = t.testdir();
   const report = path.join(dir, 'report.html');
-  const preload = pathToFileURL(path.join(repository, 'test', 'support', 'plants', `${plant}.mjs`)).href;
-  const env = { NODE_OPTIONS: `--import=${preload}`, TMPDIR: dir };
+  const preload = await compilePlant(plant, plant === 'links-do-nothing' ? ['kvctl'] : ['kvd']);
+  const env = { NODE_OPTIONS: preload.nodeOption, TMPDIR: dir };
   const run = async (duration: number): Promise<RunResult> => {
     const seed = String(testSeed());
     t.comment(`KVD_TEST_SEED=${seed}, ${duration} s`);
@@ -145,6 +145,7 @@ async function runPlanted(
     return runProgram(kvctlBin, ['drill', 'run', drill, ...settings, ...output], { env });
   };
   let result = await run(seconds);
+  if (!preload.wasInstalled()) throw new Error(`no process installed the bug ${plant}: ${result.stderr}`);
   const isMissed = ({ code, stdout }: RunResult): boolean =>
     code === 0 || (code === 1 && !shows(JSON.parse(stdout) as Verdict));
   for (let longer = 2; isMissed(result) && longer <= 4; longer *= 2) result = await run(seconds * longer);

@@ -17,8 +17,9 @@ import {
   startCluster,
   type TestCluster,
 } from '../support/cluster.js';
+import { compilePlant } from '../support/plant.js';
 
-const PLANTED = { NODE_OPTIONS: `--import ${path.join(root, 'test/support/plants/apply-throws.mjs')}` };
+const PLANTED = { NODE_OPTIONS: (await compilePlant('apply-throws', ['kvd', 'kvctl'])).nodeOption };
 const SECRET_VALUE = 'hunter2';
 
 function request(

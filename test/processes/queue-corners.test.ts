@@ -37,10 +37,10 @@ const workersOf = (queue: string) => kv.count({ prefix: `kvd/queue/${queue}/work
 
 t.test('an idle worker waits in a long poll instead of polling repeatedly', async (t) => {
   const queue = kv.queue('idle');
-  const counted = queue as unknown as { ask: (...args: unknown[]) => Promise<unknown> };
-  const { ask } = counted;
   let questions = 0;
-  counted.ask = (...args) => ((questions += 1), ask(...args));
+  // Bracket access to the private member makes the compiler check its name.
+  const query: (...args: unknown[]) => unknown = queue['ask'];
+  (queue['ask'] as unknown) = (...args: unknown[]) => ((questions += 1), query(...args));
   const worker = queue.work(() => undefined);
   await until('the worker', () => workersOf('idle'));
   for (let i = 0; i < 30; i += 1) await kv.put('other', '');

@@ -21,7 +21,7 @@ export class Acceptor {
   promised: Ballot;
   /** Every slot through this one is known to be chosen. Nothing is accepted there any more. */
   chosenThrough: Slot;
-  private readonly accepted = new Map<Slot, LogEntry>();
+  readonly accepted = new Map<Slot, LogEntry>();
 
   constructor(
     recovered: RecoveredLog,

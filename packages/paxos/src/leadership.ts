@@ -40,7 +40,7 @@ const RESEND_SLOTS = 32;
 export class Leadership {
   readonly reads = new ReadRounds();
   private nextSlot: Slot;
-  private readonly inFlight = new Map<Slot, InFlight>();
+  readonly inFlight = new Map<Slot, InFlight>();
   /**
    * The read barrier. Reads wait until this slot is chosen: the last one that the promises left to propose in, or a
    * no-op after it. (S7)

@@ -35,7 +35,7 @@ const FETCH_SLOTS = 512;
 export class Learner {
   chosenThrough: Slot;
   /** Values that are chosen while a slot below them is still missing. At most alpha ahead. */
-  private readonly known = new Map<Slot, KnownValue>();
+  readonly known = new Map<Slot, KnownValue>();
   /** The chosenThrough that each peer has reported. */
   private readonly peers = new Map<ReplicaId, Slot>();
   private fetching: { readonly from: ReplicaId; readonly patience: RetransmitTimer; unsent: boolean } | null =

@@ -43,11 +43,11 @@ export interface NodeStatus {
 
 export class PaxosNode {
   readonly history: ConfigurationHistory;
-  private readonly context: Context;
+  readonly context: Context;
   private readonly out: Outbox;
   private readonly election: Election;
   private readonly messages: MessageHandler;
-  private proposer: Proposer | null;
+  proposer: Proposer | null;
   private persisting = false;
   private marker: MarkerNumber;
   private leaderlessTicks = 0;

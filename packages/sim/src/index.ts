@@ -15,7 +15,8 @@
  * - bugs/: planted bugs, which test the checkers
  */
 export { withRules } from './bugs/broken-cores.js';
-export { type Bug, wrap } from './bugs/bug.js';
+export type { Bug } from './bugs/bug.js';
+export { wrap } from './bugs/patch.js';
 export { hunt, PLANTED_BUGS } from './bugs/index.js';
 export { REGRESSION_BUGS } from './bugs/regression-bugs.js';
 export { runSeeds } from './command/seed-runner.js';

@@ -9,6 +9,8 @@ export { LeaseCommands } from './lease/apply-lease.js';
 export { QueueTimerCommands } from './queue/apply-queue-timers.js';
 export { applyOffline, BackgroundFlush, flushOffline } from './apply/offline.js';
 export { compacted, StateModel } from './apply/state-model.js';
+export { PermissionChecker } from './auth/permission-checker.js';
+export { QuotaAccounts } from './auth/quota-accounts.js';
 export { RightsTable } from './auth/auth-table.js';
 export { decodeRevisions } from './history/history-records.js';
 export type { ClockStamp } from './history/time-index.js';
@@ -27,6 +29,7 @@ export {
   modRevisionOf,
   readLease,
 } from './kv/kv-record.js';
+export { KeySpace } from './kv/key-space.js';
 export { LeaseTable } from './lease/lease-table.js';
 export { completed } from './persistence/out-of-line-values.js';
 export {
@@ -73,6 +76,9 @@ export {
 } from './persistence/state-records.js';
 export { StateStore } from './persistence/state-store.js';
 export { WriteBack } from './persistence/write-back.js';
+export { JobDispatcher } from './queue/job-dispatcher.js';
+export { ExactlyOnce } from './session/exactly-once.js';
+export { SessionTable } from './session/session-table.js';
 export { IdempotencyTable } from './session/idempotency-table.js';
 export { decodeChunk, encodeItem, type SnapshotItem, StateSnapshot } from './snapshot/snapshot.js';
 export { WitnessState } from './witness-state.js';

@@ -115,7 +115,7 @@ export class KvState implements StateMachine {
   private flush: number;
   private lastGeneration: number;
   /** The head that was written last. */
-  private diskHead: StateHead;
+  diskHead: StateHead;
   private compacting = false;
   /** The revisions up to which nothing is left to remove from disk: for all keys, and for the system keyspace. */
   private compacted = NOT_COMPACTED;
@@ -129,7 +129,7 @@ export class KvState implements StateMachine {
   private epoch = 0;
 
   constructor(
-    private readonly store: OrderedStore,
+    readonly store: OrderedStore,
     loaded: LoadedState,
     private readonly options: KvStateOptions = DEFAULT_STATE_OPTIONS,
   ) {
@@ -522,7 +522,7 @@ export class KvState implements StateMachine {
     this.frozen = null;
   }
 
-  private writeHead(head: StateHead, ops: readonly StoreOp[], done: Done<void>): void {
+  writeHead(head: StateHead, ops: readonly StoreOp[], done: Done<void>): void {
     this.writePages([ops], () => head, done);
   }
 
@@ -579,7 +579,7 @@ export class KvState implements StateMachine {
    * Removes compacted history from disk one page at a time, each in its own batch between flushes. It uses the compact
    * revisions on disk, not those that have been applied but not yet flushed.
    */
-  private compactMore(): void {
+  compactMore(): void {
     const { all, programs } = this.compacted;
     const isDone =
       all === this.diskHead.compactRevision && programs === systemCompactedThrough(this.diskHead);

@@ -13,6 +13,7 @@ import { BackupWriter } from '../../src/backup/backup-writer.js';
 import { checkArchive, maintainArchive, readArchive } from '../../src/archive/archive.js';
 import { bringBack } from '../../src/archive/point-in-time.js';
 import { createMemoryState, type KvState, KvCommands, type StateSnapshot } from '@kvd/state';
+import { wrap } from '../../../sim/src/bugs/patch.js';
 import { encodeLogItem, type LogItem } from '../../src/archive/log-format.js';
 import { lockArchive } from '../../src/archive/archive-lock.js';
 import { SegmentBuilder } from '../../src/archive/segments.js';
@@ -367,11 +368,11 @@ test('an entry that fails to apply is reported, and every revision before its sl
   await followed.do(5, HOUR + 2, [put('c', '1'), del('a')]);
   followed.mark();
   await followed.save(HOUR + 3);
-  const original: unknown = Reflect.get(KvCommands.prototype, 'delete');
-  t.teardown(() => Reflect.set(KvCommands.prototype, 'delete', original));
-  Reflect.set(KvCommands.prototype, 'delete', () => {
-    throw new TypeError('planted');
-  });
+  t.teardown(
+    wrap(KvCommands.prototype, 'delete', () => () => {
+      throw new TypeError('planted');
+    }),
+  );
   const message = /command 3:1 \(delete\) threw TypeError.*--revision 2/;
   await t.rejects(bringBack(followed.folder.path, {}), { kind: 'apply-failed', message });
   for (const revision of [1, 2]) {

@@ -15,6 +15,7 @@ import {
   type StateModel,
   WriteBack,
 } from '@kvd/state';
+import { wrap } from '../../../sim/src/bugs/patch.js';
 import { openRecovery, type Recovery } from '../../src/recover/recovery.js';
 import type { SkipRequest } from '../../src/recover/skipped-commands.js';
 import { StoreError } from '@kvd/storage';
@@ -45,13 +46,15 @@ function plant<T extends { readonly model: StateModel }>(
   method: keyof T,
   check: (model: StateModel, argument: unknown) => void,
 ): void {
-  const original = prototype[method] as (...args: unknown[]) => unknown;
-  Reflect.set(prototype, method, function (this: T, ...args: unknown[]) {
-    const result = original.apply(this, args);
-    check(this.model, args[0]);
-    return result;
+  const restore = wrap(prototype, method, (original, { model }) => {
+    const checked = (...args: unknown[]): unknown => {
+      const result = (original as typeof checked)(...args);
+      check(model, args[0]);
+      return result;
+    };
+    return checked as typeof original;
   });
-  t.teardown(() => Reflect.set(prototype, method, original));
+  t.teardown(restore);
 }
 
 function plantInPut(t: Test, error: Error = new RangeError('planted')): void {
@@ -186,11 +189,11 @@ test('a failure at the end of a batch is traced to the command that causes it', 
 
 test('a failure while the ranges of a batch are read is a bug, and is traced to its command', async (t) => {
   const directory = await directoryWith(t, [batch([put('a', '1'), delRange('a', 'b'), put('c', '1')])]);
-  const layers = Reflect.get(WriteBack.prototype, 'layers');
-  t.teardown(() => Reflect.set(WriteBack.prototype, 'layers', layers));
-  WriteBack.prototype.layers = () => {
-    throw new TypeError('planted');
-  };
+  t.teardown(
+    wrap(WriteBack.prototype, 'layers', () => () => {
+      throw new TypeError('planted');
+    }),
+  );
   t.match((await recover(t, directory)).plan.skipped, [
     { slot: 2, part: 1, failure: { index: null, error: 'TypeError' } },
   ]);

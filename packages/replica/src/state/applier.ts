@@ -44,7 +44,7 @@ const FLUSH_BYTES = 8 * 1024 * 1024;
 const FLUSH_MS = 1000;
 
 export class Applier {
-  private queue: ChosenEntry[] = [];
+  queue: ChosenEntry[] = [];
   private queuedBytes = 0;
   /** Ranges for an entry, or a page of the log, are being read. */
   private busy = false;

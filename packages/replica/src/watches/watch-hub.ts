@@ -395,7 +395,7 @@ export class WatchHub {
   // Mode transitions
 
   /** Decides what a watcher does next. The caller calls reads.pump() afterwards. */
-  private advance(watcher: Watcher): void {
+  advance(watcher: Watcher): void {
     this.detach(watcher);
     const { position, client } = watcher;
     if (position.revision > this.live) this.goLive(watcher);

@@ -2,38 +2,33 @@
  * Planted bugs in the data model: leases, watches, compaction, their handling in snapshots, transactions and outcomes.
  */
 import { leaseNumber } from '@kvd/protocol';
-import type { CommandDispatcher, KvState } from '@kvd/state';
+import {
+  ExactlyOnce,
+  KvCommands,
+  KvState,
+  LeaseCommands,
+  PermissionChecker,
+  RevisionCommitter,
+  SlotApplier,
+  StateModel,
+} from '@kvd/state';
 import { afterInstall } from '../machine/observed-storage.js';
 import type { ReplicaOverrides } from '../overrides.js';
-import {
-  type Bug,
-  inClass,
-  insideOf,
-  type ModelInternals,
-  modelOf,
-  type StateInternals,
-  wrap,
-} from './bug.js';
+import { type Bug, inClass } from './bug.js';
+import { wrap } from './patch.js';
 
 /** The scenario that exposes most of these bugs. */
 const scenario = 'data-model';
-interface Once
-  extends Pick<ModelInternals, 'sessions'>,
-    Pick<CommandDispatcher['once'], 'mutateOnce' | 'outcome'> {}
-const commandsOf = (state: KvState): CommandDispatcher => state.slotApplier.commands;
-const onceOf = (state: KvState): Once => commandsOf(state).once as unknown as Once;
-const kvCommandsOf = (state: KvState) => commandsOf(state).kv;
-const leaseCommandsOf = (state: KvState) => commandsOf(state).leases;
 const EPOCH_MS = 1_700_000_000_000;
 
-function forget({ sessions }: Once, id: number, sequence: number): void {
+function forget({ sessions }: ExactlyOnce, id: number, sequence: number): void {
   const session = sessions.sessions.get(id);
   if (session !== undefined) sessions.forget(session, sequence);
 }
 
 /** Compacts the on-disk history up to the revision that `through` returns. */
-function compactingThrough(through: (state: StateInternals) => number): ReplicaOverrides {
-  return inClass(insideOf, 'compactMore', (compactMore, state) => () => {
+function compactingThrough(through: (state: KvState) => number): ReplicaOverrides {
+  return inClass(KvState, 'compactMore', (compactMore, state) => () => {
     state.diskHead = { ...state.diskHead, compactRevision: through(state) };
     compactMore();
   });
@@ -45,11 +40,7 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'the batch of a superseded leader takes effect if it is chosen later',
     scenario: 'two-leaders',
     seed: 7,
-    ...inClass(
-      (state: KvState) => state.slotApplier,
-      'isOvertaken',
-      () => () => false,
-    ),
+    ...inClass(SlotApplier, 'isOvertaken', () => () => false),
   },
   {
     name: 'wall-clock-leases',
@@ -68,7 +59,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'expire-unseen',
     title: 'apply expires the leases that the leader lists without checking their expiry time',
     scenario,
-    ...inClass(leaseCommandsOf, 'expire', (expireLease, { model }) => (...args) => {
+    ...inClass(LeaseCommands, 'expire', (expireLease, { model }) => (...args) => {
       const { clusterMs } = model;
       model.clusterMs = Number.MAX_SAFE_INTEGER;
       expireLease(...args);
@@ -124,7 +115,7 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'a range is read at a revision for which its system keys are already compacted',
     scenario,
     ...inClass(
-      modelOf,
+      StateModel,
       'compactRevisionOf',
       (compactRevisionOf, model) => (range) =>
         range.from < 'kvd/' ? model.compactRevision : compactRevisionOf(range),
@@ -164,20 +155,20 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'snapshot-without-leases',
     title: 'a snapshot omits the leases',
     scenario,
-    state: (state) => afterInstall(state, () => modelOf(state).leases.leases.clear()),
+    state: (state) => afterInstall(state, () => state.model.leases.leases.clear()),
   },
   {
     name: 'snapshot-without-numbers',
     title: 'a snapshot omits the last sequence numbers of journals and queues',
     scenario,
     seed: 42,
-    state: (state) => afterInstall(state, () => modelOf(state).journals.journals.clear()),
+    state: (state) => afterInstall(state, () => state.model.journals.journals.clear()),
   },
   {
     name: 'txn-not-kept',
     title: 'the result of a transaction is not stored, so a retry applies it again',
     scenario,
-    ...inClass(onceOf, 'mutateOnce', (mutateOnce, once) => (command, ...rest) => {
+    ...inClass(ExactlyOnce, 'mutateOnce', (mutateOnce, once) => (command, ...rest) => {
       const result = mutateOnce(command, ...rest);
       if (command.type === 'txn') forget(once, command.origin.session, command.origin.sequence);
       return result;
@@ -188,7 +179,7 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'an operation that is reported as never applied is not fenced',
     scenario,
     seed: 35,
-    ...inClass(onceOf, 'outcome', (outcome, once) => (session, sequence, ...rest) => {
+    ...inClass(ExactlyOnce, 'outcome', (outcome, once) => (session, sequence, ...rest) => {
       const result = outcome(session, sequence, ...rest);
       if (result.type === 'outcome' && result.outcome.status === 'never') forget(once, session, sequence);
       return result;
@@ -199,7 +190,7 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'a failed transaction applies the operations before the failing one',
     scenario,
     seed: 25,
-    ...inClass(kvCommandsOf, 'txn', (txn) => (command, ...rest) => {
+    ...inClass(KvCommands, 'txn', (txn) => (command, ...rest) => {
       const result = txn(command, ...rest);
       if (result.type === 'error')
         txn(
@@ -217,24 +208,20 @@ export const DATA_BUGS: readonly Bug[] = [
     replica: ({ levels }) => {
       levels.whyTooNew = () => ({ type: 'passed' });
     },
-    ...inClass(modelOf, 'levelAt', (_, model) => () => model.level),
+    ...inClass(StateModel, 'levelAt', (_, model) => () => model.level),
   },
   {
     name: 'judged-only-by-leader',
     title: 'permissions are checked when a command is proposed, but not when it is applied',
     scenario: 'rights',
-    ...inClass(
-      (state: KvState) => modelOf(state).judge,
-      'refusalOfCommand',
-      () => () => null,
-    ),
+    ...inClass(PermissionChecker, 'refusalOfCommand', () => () => null),
   },
   {
     name: 'range-compared-in-part',
     title: 'a range compare checks only the first key',
     scenario,
     seed: 13,
-    ...inClass(kvCommandsOf, 'liveKeysResolver', (live) => (...args) => {
+    ...inClass(KvCommands, 'liveKeysResolver', (live) => (...args) => {
       const liveIn = live(...args);
       return (range) => {
         const found = liveIn(range);
@@ -248,8 +235,8 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'a lease is granted with a client-chosen id that is already in use',
     scenario,
     seed: 9,
-    ...inClass(leaseCommandsOf, 'grant', (grantLease, { model }) => (command, ...rest) => {
-      const { leases } = model as unknown as ModelInternals;
+    ...inClass(LeaseCommands, 'grant', (grantLease, { model }) => (command, ...rest) => {
+      const { leases } = model;
       if (command.id !== undefined) leases.leases.delete(leaseNumber(command.id));
       return grantLease(command, ...rest);
     }),
@@ -259,23 +246,18 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'a journal restarts its sequence numbers when its entries are deleted',
     scenario,
     seed: 16,
-    ...inClass(
-      (state: KvState) => commandsOf(state).committer,
-      'commit',
-      (commit, { model }) =>
-        (changes, note) => {
-          const { journals } = (model as unknown as ModelInternals).journals;
-          for (const change of changes) {
-            const keys = 'keys' in change ? change.keys : change.after === null ? [change.key] : [];
-            for (const key of keys) {
-              const prefix = key.slice(0, key.lastIndexOf('/') + 1);
-              const journal = journals.get(prefix);
-              if (journal !== undefined) journals.set(prefix, { ...journal, last: 0 });
-            }
-          }
-          return commit(changes, note);
-        },
-    ),
+    ...inClass(RevisionCommitter, 'commit', (commit, { model }) => (changes, note) => {
+      const { journals } = model.journals;
+      for (const change of changes) {
+        const keys = 'keys' in change ? change.keys : change.after === null ? [change.key] : [];
+        for (const key of keys) {
+          const prefix = key.slice(0, key.lastIndexOf('/') + 1);
+          const journal = journals.get(prefix);
+          if (journal !== undefined) journals.set(prefix, { ...journal, last: 0 });
+        }
+      }
+      return commit(changes, note);
+    }),
   },
   {
     name: 'answer-before-apply',

@@ -10,6 +10,7 @@ import { CORE_BUGS } from './core-bugs.js';
 import { DATA_BUGS } from './data-bugs.js';
 import { JOB_BUGS } from './job-bugs.js';
 import { MEMBER_BUGS } from './member-bugs.js';
+import { patchCounts, PlantError } from './patch.js';
 import { QUOTA_BUGS } from './quota-bugs.js';
 import { SENDER_BUGS } from './sender-bugs.js';
 import { STORAGE_BUGS } from './storage-bugs.js';
@@ -34,8 +35,19 @@ export interface Hunt {
   readonly violation: Violation | null;
 }
 
-/** Runs seeds with the bug planted until one fails: first the seed recorded with the bug, then 1, 2, 3, … */
+/**
+ * Runs seeds with the bug planted until one fails: first the seed recorded with the bug, then 1, 2, 3, …
+ * @throws PlantError if the bug could not be planted, or no run called a method that it replaced
+ */
 export async function hunt(bug: Bug, seedsMax: number): Promise<Hunt> {
+  const before = { ...patchCounts };
+  const result = await runUntilViolation(bug, seedsMax);
+  if (patchCounts.installed > before.installed && patchCounts.called === before.called)
+    throw new PlantError(`the methods that the bug ${bug.name} replaces were never called`);
+  return result;
+}
+
+async function runUntilViolation(bug: Bug, seedsMax: number): Promise<Hunt> {
   const first = bug.seed === undefined ? [] : [bug.seed];
   const others = Array.from({ length: seedsMax - first.length }, (_, i) => i + 1);
   for (const [index, seed] of [...first, ...others].entries()) {

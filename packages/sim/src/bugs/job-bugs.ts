@@ -2,39 +2,10 @@
  * Planted bugs in job queues: the job dispatch that the state machine performs after a change, and time-driven
  * transitions.
  */
-import type { KvState } from '@kvd/state';
+import { JobDispatcher } from '@kvd/state';
 import { type Bug, inClass } from './bug.js';
+import { overrideProperty } from './patch.js';
 
-// The private members of the state machine that these bugs use.
-
-interface Draft {
-  delete(key: string): void;
-}
-
-interface Queue {
-  readonly name: string;
-  readonly workers: {
-    readonly leastLoaded: string | undefined;
-    values(): Iterable<{ readonly jobs: ReadonlyMap<string, number> }>;
-  };
-  readonly lists: { readonly waiting: { from(text: string): Iterable<string> } };
-  begun: readonly unknown[];
-  locationOf(id: string): { readonly order: string } | undefined;
-}
-
-type Step = (draft: Draft, queue: Queue, ...rest: unknown[]) => void;
-
-interface DispatcherInternals {
-  readonly deal: Step;
-  readonly takeBack: Step;
-  readonly wait: Step;
-  readonly requeue: Step;
-  readonly recordCrash: Step;
-  settle(changes: readonly { readonly key: string }[], moment: unknown, settlement: object): unknown;
-}
-
-const dispatcherOf = (state: KvState): DispatcherInternals =>
-  state.slotApplier.commands.committer.jobDispatcher as unknown as DispatcherInternals;
 const scenario = 'data-model';
 
 export const JOB_BUGS: readonly Bug[] = [
@@ -43,7 +14,7 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'the job of a busy worker is also dispatched to an idle worker',
     scenario,
     seed: 5,
-    ...inClass(dispatcherOf, 'takeBack', (takeBack, dealer) => (draft, queue, ...rest) => {
+    ...inClass(JobDispatcher, 'takeBack', (takeBack, dealer) => (draft, queue, ...rest) => {
       takeBack(draft, queue, ...rest);
       const [id] = [...queue.workers.values()].flatMap(({ jobs }) => [...jobs.keys()]);
       if (id === undefined || queue.workers.leastLoaded === undefined) return;
@@ -57,21 +28,18 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'the jobs of a dead worker are never requeued',
     scenario,
     seed: 9,
-    ...inClass(dispatcherOf, 'takeBack', () => () => undefined),
+    ...inClass(JobDispatcher, 'takeBack', () => () => undefined),
   },
   {
     name: 'priority-turned-round',
     title: 'the last waiting job is dispatched first',
     scenario,
     seed: 5,
-    ...inClass(dispatcherOf, 'deal', (deal) => (draft, queue, ...rest) => {
+    ...inClass(JobDispatcher, 'deal', (deal) => (draft, queue, ...rest) => {
       const { waiting } = queue.lists;
-      Object.defineProperty(waiting, 'first', {
-        get: () => [...waiting.from('')].at(-1),
-        configurable: true,
-      });
+      const restore = overrideProperty(waiting, 'first', () => [...waiting.from('')].at(-1));
       deal(draft, queue, ...rest);
-      Reflect.deleteProperty(waiting, 'first');
+      restore();
     }),
   },
   {
@@ -79,7 +47,7 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'the rate limit of a queue is reset with every revision',
     scenario,
     seed: 5,
-    ...inClass(dispatcherOf, 'deal', (deal) => (draft, queue, ...rest) => {
+    ...inClass(JobDispatcher, 'deal', (deal) => (draft, queue, ...rest) => {
       queue.begun = [];
       deal(draft, queue, ...rest);
     }),
@@ -89,7 +57,7 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'a schedule advances without adding its job',
     scenario,
     seed: 3,
-    ...inClass(dispatcherOf, 'settle', (settle) => (changes, ...rest) => {
+    ...inClass(JobDispatcher, 'settle', (settle) => (changes, ...rest) => {
       const isRun = changes[0]?.key.includes('/schedule/') === true;
       return settle(isRun ? changes.slice(0, 1) : changes, ...rest);
     }),
@@ -99,7 +67,7 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'a job that its worker never started loses an attempt when the worker dies',
     scenario,
     seed: 5,
-    ...inClass(dispatcherOf, 'requeue', (requeue) => (draft, queue, id) => requeue(draft, queue, id, true)),
+    ...inClass(JobDispatcher, 'requeue', (requeue) => (draft, queue, id) => requeue(draft, queue, id, true)),
   },
   {
     name: 'neighbour-blamed',
@@ -107,7 +75,7 @@ export const JOB_BUGS: readonly Bug[] = [
     scenario,
     seed: 5,
     ...inClass(
-      dispatcherOf,
+      JobDispatcher,
       'recordCrash',
       (record) => (draft, queue, id) => record(draft, queue, id, false),
     ),
@@ -118,7 +86,7 @@ export const JOB_BUGS: readonly Bug[] = [
     scenario,
     seed: 31,
     ...inClass(
-      dispatcherOf,
+      JobDispatcher,
       'settle',
       (settle) => (changes, moment, settlement) =>
         settle(changes, moment, { ...settlement, replaced: undefined }),

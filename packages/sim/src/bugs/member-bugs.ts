@@ -4,8 +4,10 @@
  */
 import { type Configuration, type ConfigurationHistory, phase2Size, type Slot, votersOf } from '@kvd/paxos';
 import type { Replica } from '@kvd/replica';
+import { StateSnapshot } from '@kvd/state';
 import { DiskBlindCore, withCore, withHistory, withRules } from './broken-cores.js';
-import { type Bug, wrap } from './bug.js';
+import type { Bug } from './bug.js';
+import { overrideProperty, wrap } from './patch.js';
 
 /** The configuration before the one that governs the slot, if it is still known. */
 function configurationBefore(history: ConfigurationHistory, slot: Slot): Configuration | null {
@@ -40,7 +42,7 @@ function keepRemovedMembers(history: ConfigurationHistory): void {
 
 /** Treats every log truncation as following the replica's own state, never as caused by installing a snapshot. */
 function forgetInstalls({ driver }: Replica): void {
-  Object.defineProperty(driver, 'installedThrough', { get: () => 0, set() {} });
+  overrideProperty(driver, 'installedThrough', () => 0);
 }
 
 export const MEMBER_BUGS: readonly Bug[] = [
@@ -166,10 +168,11 @@ export const MEMBER_BUGS: readonly Bug[] = [
         'openSnapshot',
         (openSnapshot) => (done) =>
           openSnapshot((error, reader) => {
-            if (error === null) {
-              const { head } = reader as unknown as { readonly head: object };
+            if (reader instanceof StateSnapshot) {
               const configurations = reader.configurations.slice(-1);
-              Object.assign(reader, { configurations, head: { ...head, configurations } });
+              const head = { ...reader.head, configurations };
+              overrideProperty(reader, 'configurations', () => configurations);
+              overrideProperty(reader, 'head', () => head);
             }
             done(error, reader);
           }),

@@ -3,7 +3,8 @@
  * that found the bug. The simulator now generates different plans from those seeds, so the bugs are preserved rather
  * than the seeds.
  */
-import { type Bug, wrap } from './bug.js';
+import type { Bug } from './bug.js';
+import { wrap } from './patch.js';
 
 export const REGRESSION_BUGS: readonly Bug[] = [
   {

@@ -1,9 +1,6 @@
 /** Planted bugs in `Sender`, the core of `@kvd/client`. */
-import { Sender, type SenderLink, Session } from '@kvd/client/core';
+import { Sender, Session } from '@kvd/client/core';
 import { type Bug, inClass } from './bug.js';
-
-const anySender = (): Sender<SenderLink> => Object.create(Sender.prototype);
-const anySession = (): Session => new Session(0, 0);
 
 export const SENDER_BUGS: readonly Bug[] = [
   {
@@ -11,7 +8,7 @@ export const SENDER_BUGS: readonly Bug[] = [
     title: 'a client assumes that an attempt on a broken connection had no effect',
     replicas: 3,
     seed: 30,
-    ...inClass(anySender, 'onLineLost', (onLineLost) => (line, nowMs) => {
+    ...inClass(Sender, 'onLineLost', (onLineLost) => (line, nowMs) => {
       const lost = [...line.outstanding.values()];
       onLineLost(line, nowMs);
       for (const operation of lost) operation.uncertain = false;
@@ -21,7 +18,7 @@ export const SENDER_BUGS: readonly Bug[] = [
     name: 'forgets-too-early',
     title: 'a client lets the cluster discard results that it is still waiting for',
     replicas: 3,
-    ...inClass(anySession, 'tell', (tell) => () => {
+    ...inClass(Session, 'tell', (tell) => () => {
       const origin = tell();
       return { ...origin, lowestUnanswered: origin.sequence };
     }),

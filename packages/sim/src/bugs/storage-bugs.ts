@@ -2,10 +2,11 @@
  * Planted bugs in the log, the state machine and the driver: what is durable, what is applied, and what is
  * acknowledged.
  */
-import { ZERO_BALLOT } from '@kvd/paxos';
-import type { KvState } from '@kvd/state';
+import { type RecoveredLog, ZERO_BALLOT } from '@kvd/paxos';
+import { SessionTable, StateStore } from '@kvd/state';
 import { Verification } from '@kvd/directory';
-import { type Bug, inClass, insideOf, modelOf, wrap } from './bug.js';
+import { type Bug, inClass } from './bug.js';
+import { overrideProperty, wrap } from './patch.js';
 import { afterInstall } from '../machine/observed-storage.js';
 
 export const STORAGE_BUGS: readonly Bug[] = [
@@ -35,7 +36,10 @@ export const STORAGE_BUGS: readonly Bug[] = [
     title: 'a restart forgets what was promised',
     scenario: 'quick-restarts',
     seed: 7,
-    log: (log) => void Object.assign(log, { recovered: { ...log.recovered, promised: ZERO_BALLOT } }),
+    log: (log) => {
+      const writable: { recovered: RecoveredLog } = log;
+      writable.recovered = { ...log.recovered, promised: ZERO_BALLOT };
+    },
   },
   {
     name: 'long-cut',
@@ -54,18 +58,14 @@ export const STORAGE_BUGS: readonly Bug[] = [
   {
     name: 'no-deduplication',
     title: 'the result of a numbered mutation is not stored, so a retry is applied again',
-    ...inClass(
-      (state: KvState) => modelOf(state).sessions,
-      'store',
-      () => () => undefined,
-    ),
+    ...inClass(SessionTable, 'store', () => () => undefined),
   },
   {
     name: 'snapshot-without-results',
     title: 'a snapshot omits the results of sessions',
     state: (state) =>
       afterInstall(state, () => {
-        for (const { results } of modelOf(state).sessions.sessions.values()) results.clear();
+        for (const { results } of state.model.sessions.sessions.values()) results.clear();
       }),
   },
   {
@@ -90,7 +90,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     scenario: 'torn-tail',
     seed: 8,
     state: (state) =>
-      wrap(insideOf(state), 'writeHead', (writeHead) => (head, ops, done) => {
+      wrap(state, 'writeHead', (writeHead) => (head, ops, done) => {
         const { durableThrough } = state;
         writeHead(
           head.appliedThrough > durableThrough + 1 ? { ...head, appliedThrough: durableThrough } : head,
@@ -104,21 +104,17 @@ export const STORAGE_BUGS: readonly Bug[] = [
     title: 'out-of-line values are written with the records that refer to them instead of before them',
     scenario: 'crash-under-load',
     seed: 11,
-    ...inClass(
-      (state: KvState) => insideOf(state).store,
-      'writeValues',
-      (writeValues) => (added, sweeps, done) => {
-        done(null);
-        writeValues(added, sweeps, () => {});
-      },
-    ),
+    ...inClass(StateStore, 'writeValues', (writeValues) => (added, sweeps, done) => {
+      done(null);
+      writeValues(added, sweeps, () => {});
+    }),
   },
   {
     name: 'local-time',
     title: "what is applied depends on the replica's own clock",
     state: (state, owner) =>
       wrap(state, 'apply', (apply) => (slot, value) => {
-        modelOf(state).clusterMs = Math.floor(owner.now());
+        state.model.clusterMs = Math.floor(owner.now());
         return apply(slot, value);
       }),
   },
@@ -126,10 +122,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'unmarked-catch-up',
     title: 'a peer that is behind gets accepted values as if they were chosen',
     replica: ({ driver }) => {
-      Object.defineProperty(driver, 'chosenThrough', {
-        get: () => Number.MAX_SAFE_INTEGER,
-        set() {},
-      });
+      overrideProperty(driver, 'chosenThrough', () => Number.MAX_SAFE_INTEGER);
     },
   },
   {
@@ -145,7 +138,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     title: 'a directory verification that timed out or was aborted counts as damage',
     scenario: 'late-disks',
     ...inClass(
-      (): Verification => Object.create(Verification.prototype),
+      Verification,
       'judge',
       (judge) => (parts, check) => judge(parts, check) ?? { logDamage: check.how, stateDamage: null },
     ),

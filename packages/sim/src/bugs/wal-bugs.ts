@@ -1,26 +1,21 @@
 /** Planted bugs in the write-ahead log (WAL): one for each of its rules (ARCHITECTURE, "The write-ahead log"). */
 import type { LogStore } from '@kvd/replica';
-import { type WalFile, WRITE_AHEAD_LEVEL, WriteAheadLog, writesIn } from '@kvd/storage';
-import { type Bug, inClass, wrap } from './bug.js';
+import { OrderedLogStore, WRITE_AHEAD_LEVEL, WriteAheadLog, writesIn } from '@kvd/storage';
+import { type Bug, inClass } from './bug.js';
+import { overrideProperty, PlantError, wrap } from './patch.js';
 
-interface WalInternals extends Pick<WriteAheadLog, keyof WriteAheadLog> {
-  position: number | null;
-  readonly file: WalFile;
-  unwritten(): unknown;
+function orderedLogOf(log: LogStore): OrderedLogStore {
+  if (!(log instanceof OrderedLogStore)) throw new PlantError('the log is not an OrderedLogStore');
+  return log;
 }
-
-interface LogInternals {
-  readonly ahead: WalInternals;
-  readonly parts: { noteLevel(level: number): number };
-}
-
-const insideOf = (log: LogStore): LogInternals => log as unknown as LogInternals;
-const anyWal = (): WalInternals => Object.create(WriteAheadLog.prototype);
 
 /** Makes a log write as it would at this cluster version, regardless of its identity file. */
 export function writeAsAtLevel(log: LogStore, level: number): void {
-  wrap(insideOf(log).parts, 'noteLevel', (noteLevel) => (noted) => {
-    noteLevel(noted);
+  // Not wrap(): this is applied along with other bugs, and must not count as a call of their replacements.
+  const { parts } = orderedLogOf(log);
+  const { noteLevel } = parts;
+  overrideProperty(parts, 'noteLevel', () => (noted) => {
+    noteLevel?.(noted);
     return level;
   });
 }
@@ -30,8 +25,8 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     name: 'room-reused-early',
     title: 'the WAL is overwritten before the database has its writes',
     scenario: 'power-cut',
-    ...inClass(anyWal, 'write', (write, ahead) => {
-      if (ahead.position === ahead.file.bytes) ahead.position = 0;
+    ...inClass(WriteAheadLog, 'write', (write, ahead) => {
+      if (ahead.position === ahead.file?.bytes) ahead.position = 0;
       return write;
     }),
   },
@@ -41,7 +36,7 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     scenario: 'torn-tail',
     log: (log) =>
       wrap(log, 'read', (read) => (...reading) => {
-        const { ahead } = insideOf(log);
+        const { ahead } = orderedLogOf(log);
         const { waiting } = ahead;
         ahead.waiting = new Map();
         read(...reading);
@@ -52,7 +47,7 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     name: 'file-left-out',
     title: 'verification ignores the WAL',
     scenario: 'power-cut',
-    ...inClass(anyWal, 'unwritten', () => () => []),
+    ...inClass(WriteAheadLog, 'unwritten', () => () => []),
   },
   {
     name: 'file-before-level',
@@ -65,11 +60,11 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     title: 'WAL replay treats the writes of earlier rounds as new',
     scenario: 'torn-tail',
     ...inClass(
-      anyWal,
+      WriteAheadLog,
       'unwritten',
       (_unwritten, { file }) =>
         () =>
-          writesIn(file.read() ?? Buffer.of(), 0).flatMap(([, ops]) => ops ?? []),
+          writesIn(file?.read() ?? Buffer.of(), 0).flatMap(([, ops]) => ops ?? []),
     ),
   },
   {
@@ -77,7 +72,7 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     title: 'a write that the full database rejects goes to the WAL',
     scenario: 'disk-full',
     ...inClass(
-      anyWal,
+      WriteAheadLog,
       'endRound',
       (endRound, ahead) => (number, ops, level, done) =>
         endRound(number, ops, level, (error) =>

@@ -7,14 +7,14 @@ const APPLY_QUEUE_MAX = 1024;
 
 export function checkBounds(replica: Replica, id: number): void {
   const { alpha } = replica.options;
-  const { acceptor, learner } = replica.node['context'];
+  const { acceptor, learner } = replica.node.context;
   const check = (what: string, size: number, bound: number): void => {
     if (size > bound)
       throw safety('bounds', `replica ${id}: ${what} has ${size} entries, exceeding the limit of ${bound}`);
   };
-  check('accepted entries', acceptor?.['accepted'].size ?? 0, alpha + 1);
-  check('known values', learner?.['known'].size ?? 0, alpha + 1);
-  check('slots in flight', replica.node['proposer']?.leadership?.['inFlight'].size ?? 0, alpha);
-  check('apply queue', replica.keeper['applier']['queue'].length, APPLY_QUEUE_MAX);
+  check('accepted entries', acceptor?.accepted.size ?? 0, alpha + 1);
+  check('known values', learner?.known.size ?? 0, alpha + 1);
+  check('slots in flight', replica.node.proposer?.leadership?.inFlight.size ?? 0, alpha);
+  check('apply queue', replica.keeper.applier.queue.length, APPLY_QUEUE_MAX);
   check('requests', replica.requests.unanswered, PENDING_MAX);
 }

@@ -106,7 +106,7 @@ export class DiskBudget {
 
 /** Configurations that this leader has proposed and that are not chosen yet. */
 function configurationsInFlight({ replica }: Host): Configuration[] {
-  const flights = replica?.node['proposer']?.leadership?.['inFlight'].values() ?? [];
+  const flights = replica?.node.proposer?.leadership?.inFlight.values() ?? [];
   return [...flights].flatMap(({ value }) => (value.type === 'configuration' ? [value.configuration] : []));
 }
 

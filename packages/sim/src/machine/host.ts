@@ -40,11 +40,6 @@ const RESTART_MS = 400;
 /** The probability that a directory verification is aborted for a reason unrelated to the disk. */
 const CUT_SHORT = 0.1;
 
-/** The part of a state that is modified to make it diverge. */
-interface StateHashInternals {
-  readonly model: { readonly runningHash: { mix(value: number): void } };
-}
-
 export type Phase = 'down' | 'opening' | 'up';
 
 export class Host implements NetworkNode {
@@ -257,7 +252,7 @@ export class Host implements NetworkNode {
     if (kept === null || identity === null) return;
     world.states.onDiverged(identity);
     this.disk.isTampered = true;
-    insideOf(kept).model.runningHash.mix(1);
+    kept.model.runningHash.mix(1);
   }
 
   // Events delivered to the process
@@ -520,8 +515,4 @@ export class Host implements NetworkNode {
     // The supervisor starts the process again. start() does nothing while a fault holds it down.
     this.world.clock.after(RESTART_MS, () => this.start());
   }
-}
-
-function insideOf(state: KvState): StateHashInternals {
-  return state as unknown as StateHashInternals;
 }

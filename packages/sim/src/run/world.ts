@@ -7,6 +7,7 @@ import { levelOf, type ReplicaId } from '@kvd/paxos';
 import { DirectoryError, StoreError } from '@kvd/storage';
 import { DiskBudget } from '../faults/disk-budget.js';
 import { FaultInjector } from '../faults/injector.js';
+import { PlantError } from '../bugs/patch.js';
 import { checkBounds } from '../checkers/bounds.js';
 import { ConvergenceCheck } from '../checkers/convergence.js';
 import { History } from '../checkers/history.js';
@@ -166,6 +167,8 @@ export class World {
     }
     if (this.violation === null) this.guard(() => checkRun(this));
     this.parts.restore?.();
+    // A bug that could not be planted has not been found.
+    if (this.violation?.cause instanceof PlantError) throw this.violation.cause;
     return this.outcome();
   }
 

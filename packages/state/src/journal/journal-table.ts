@@ -120,7 +120,7 @@ const NO_NUMBER = errorResult(
 export class JournalTable {
   /** The table's contribution to the content hash. */
   readonly hash = new Hash64();
-  private readonly journals = new Map<string, Journal>();
+  readonly journals = new Map<string, Journal>();
   private readonly journalsOf = new UsageByOwner();
   /** The prefixes of journals that have a retention limit. */
   private readonly trimmed = new Set<string>();

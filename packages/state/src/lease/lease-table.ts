@@ -64,7 +64,7 @@ const LEASE = extendedRecord<Pick<LeaseState, 'ttlMs' | 'expiresMs'>, Pick<Lease
 
 export class LeaseTable extends Table {
   /** The leases by id, in ascending order while `isInOrder` is true. */
-  private readonly leases = new Map<LeaseId, LeaseState>();
+  readonly leases = new Map<LeaseId, LeaseState>();
   private readonly leasesOf = new UsageByOwner();
   private isInOrder = true;
   /** An upper bound on the ids in `leases`. */

@@ -302,7 +302,7 @@ export class StateStore implements OrderedStore {
     });
   }
 
-  private writeValues(added: readonly StoreOp[], sweeps: boolean, done: (error: Error | null) => void): void {
+  writeValues(added: readonly StoreOp[], sweeps: boolean, done: (error: Error | null) => void): void {
     if (added.length === 0 && !sweeps) return done(null);
     // The values are on disk before the callback, so records may refer to them from now on.
     this.hasValues = true;

@@ -119,7 +119,7 @@ export class JobDispatcher {
   }
 
   /** Requeues the jobs of workers that are gone. */
-  private takeBack(draft: RevisionDraft, queue: QueueIndex): void {
+  takeBack(draft: RevisionDraft, queue: QueueIndex): void {
     const { workers } = queue;
     for (let name = workers.gone.first; name !== undefined; name = workers.gone.first) {
       const worker = workers.get(name) as Worker;
@@ -157,7 +157,7 @@ export class JobDispatcher {
     if (startedThrough !== null) draft.delete(`${prefix}started/${name}`);
   }
 
-  private recordCrash(draft: RevisionDraft, queue: QueueIndex, id: string, isShared: boolean): void {
+  recordCrash(draft: RevisionDraft, queue: QueueIndex, id: string, isShared: boolean): void {
     const prefix = prefixOf(queue.name);
     const { tries, crashes } = queue.extras.of(id);
     const job = draft.valueOf(`${prefix}job/${id}`, READ_JOB_BYTES_MAX);
@@ -167,7 +167,7 @@ export class JobDispatcher {
   }
 
   /** Moves a running job back to its position in the queue. */
-  private requeue(draft: RevisionDraft, queue: QueueIndex, id: string, isCounted: boolean): void {
+  requeue(draft: RevisionDraft, queue: QueueIndex, id: string, isCounted: boolean): void {
     const prefix = prefixOf(queue.name);
     const order = queue.locationOf(id)?.order ?? '';
     const tries = queue.extras.of(id).tries ?? 0;
@@ -176,7 +176,7 @@ export class JobDispatcher {
     this.wait(draft, queue, id, order);
   }
 
-  private deal(draft: RevisionDraft, queue: QueueIndex, { clusterMs, wallMs }: ClockReading): void {
+  deal(draft: RevisionDraft, queue: QueueIndex, { clusterMs, wallMs }: ClockReading): void {
     const { name, limit } = queue;
     if (queue.nextAssignment === undefined) return;
     const prefix = prefixOf(name);
@@ -199,7 +199,7 @@ export class JobDispatcher {
   }
 
   /** Puts the job in the waiting list at its old position, or at the end if another job has that position. */
-  private wait(draft: RevisionDraft, queue: QueueIndex, id: string, order: string): void {
+  wait(draft: RevisionDraft, queue: QueueIndex, id: string, order: string): void {
     const numbers = new SequenceAllocator(this.journals, STATE_MACHINE_OWNER);
     const free = freeOrder(queue, order, numbers);
     if (typeof free === 'string')

@@ -44,7 +44,7 @@ interface CommandExecutor {
 }
 
 export class ExactlyOnce {
-  private readonly sessions: SessionTable;
+  readonly sessions: SessionTable;
   private readonly idempotency: IdempotencyTable;
   private readonly rights: RightsTable;
 

@@ -88,7 +88,7 @@ export class SessionTable {
   /** The table's contribution to the content hash. */
   readonly hash = new Hash64();
   /** Ordered by recorded activity, so the first session expires first. */
-  private readonly sessions = new Map<SessionId, Session>();
+  readonly sessions = new Map<SessionId, Session>();
   private readonly dirty = new Set<Session>();
   private readonly removed = new Map<SessionId, Session>();
   /** Keys of large results that the next flush has to delete. */
@@ -302,7 +302,7 @@ export class SessionTable {
     if (large.onDisk) this.largeKeysToDelete.push(resultKey(session.id, sequence));
   }
 
-  private forget(session: Session, sequence: number): void {
+  forget(session: Session, sequence: number): void {
     const result = session.results.get(sequence);
     if (result === undefined) return;
     session.results.delete(sequence);

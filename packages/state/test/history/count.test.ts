@@ -7,7 +7,6 @@ import { test } from 'tap';
 import { KvState } from '../../src/kv-state.js';
 import { openDirectory } from '@kvd/directory';
 import { freshState } from '../../src/persistence/state-loader.js';
-import type { StateStore } from '../../src/persistence/state-store.js';
 import {
   bytes,
   call,
@@ -49,7 +48,7 @@ test('a count matches the number of keys in a scan, despite concurrent changes',
   const directory = scratch(t);
   const opened = await openDirectory(directory, { replicaId: 1, founding: '1=127.0.0.1:1' });
   t.teardown(() => opened.close());
-  const { store } = kept(opened.state) as unknown as { readonly store: StateStore };
+  const { store } = kept(opened.state);
   const options = { cacheBytes: 0, apartBytes: 8, spanRevisions: 50, versions: 'spans' } as const;
   const state = new KvState(store, freshState(), { ...options, togetherKeys: 12, countedKeys: PAGE });
   const key = (): string => `${['a', 'b', 'é', 'ж', '\u0001'][int(5)]}${int(40)}${['', 'é'][int(2)]}`;

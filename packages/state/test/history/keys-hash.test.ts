@@ -8,7 +8,6 @@ import type { KeysHash } from '../../src/kv/keys-hash.js';
 import { KvState } from '../../src/kv-state.js';
 import { openDirectory } from '@kvd/directory';
 import { freshState } from '../../src/persistence/state-loader.js';
-import type { StateStore } from '../../src/persistence/state-store.js';
 import { call, del, delRange, flush, kept, put, randomFrom, run, scratch } from '../helpers.js';
 
 const hashOf = (state: KvState, revision: number | null, isWanted = () => true): Promise<KeysHash> =>
@@ -23,7 +22,7 @@ test('the hash at a revision is the same when it is current, later on, and in an
   for (const spanRevisions of [50, 1_000]) {
     const opened = await openDirectory(scratch(t), { replicaId: 1, founding: '1=127.0.0.1:1' });
     t.teardown(() => opened.close());
-    const { store } = kept(opened.state) as unknown as { readonly store: StateStore };
+    const { store } = kept(opened.state);
     const options = { cacheBytes: 0, apartBytes: 8, spanRevisions, versions: 'spans' } as const;
     states.push(new KvState(store, freshState(), { ...options, togetherKeys: 12 }));
   }

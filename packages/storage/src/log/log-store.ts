@@ -77,8 +77,8 @@ export class OrderedLogStore implements LogStore {
   recovered: RecoveredLog;
   /** State after the last successful write. */
   durable: DurableMark;
-  private readonly parts: LogStoreDependencies;
-  private ahead: WriteAheadLog;
+  readonly parts: LogStoreDependencies;
+  ahead: WriteAheadLog;
   private head: StoredLogHead;
   private series: MarkerSeries;
   private configurations: readonly ConfigurationAt[];

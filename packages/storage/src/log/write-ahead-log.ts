@@ -38,11 +38,11 @@ export class WriteAheadLog {
    * That way no write number appears in the file twice, and a replica whose disk was full records no vote until the
    * database has space again.
    */
-  private position: number | null = null;
+  position: number | null = null;
 
   constructor(
     private readonly store: OrderedStore,
-    private readonly file: WalFile | undefined,
+    readonly file: WalFile | undefined,
   ) {}
 
   get(key: Buffer): Buffer | undefined {
@@ -105,7 +105,7 @@ export class WriteAheadLog {
     else done(null, undefined);
   }
 
-  private unwritten(): readonly StoreOp[] {
+  unwritten(): readonly StoreOp[] {
     const bytes = this.file?.read() ?? null;
     if (this.store.get(WAL_KEY) !== undefined && bytes?.length !== this.file?.bytes)
       throw damaged(`the write-ahead file ${bytes === null ? 'is missing' : `has ${bytes.length} bytes`}`);

@@ -1,0 +1,40 @@
+/**
+ * Planted bug: the log reports a batch as synced at once but writes it later, like a disk that lies about its cache.
+ * Batches not yet written are lost when the process is killed (S1). The state is flushed late as well, because it
+ * would keep most of them.
+ */
+import { KvState } from '@kvd/state';
+import { OrderedLogStore } from '@kvd/storage';
+import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+
+const DELAY_MS = 2_000;
+
+/** The writes of one log that were acknowledged but are not on disk yet. */
+interface WriteCache {
+  marker: number;
+  isBusy: boolean;
+  readonly waiting: { readonly dueMs: number; readonly write: (done: () => void) => void }[];
+}
+
+const caches = new WeakMap<OrderedLogStore, WriteCache>();
+
+function writeNext(cache: WriteCache): void {
+  const next = cache.waiting.shift();
+  cache.isBusy = next !== undefined;
+  if (next === undefined) return;
+  setTimeout(() => next.write(() => writeNext(cache)), Math.max(0, next.dueMs - performance.now()));
+}
+
+wrap(KvState.prototype, 'writeFrozen', (writeFrozen) => (done) => {
+  setTimeout(() => writeFrozen(done), DELAY_MS);
+});
+
+wrap(OrderedLogStore.prototype, 'write', (write, log) => (batch, done) => {
+  const cache = caches.get(log) ?? { marker: log.recovered.marker, isBusy: false, waiting: [] };
+  caches.set(log, cache);
+  cache.waiting.push({ dueMs: performance.now() + DELAY_MS, write: (onWritten) => write(batch, onWritten) });
+  cache.marker += 1;
+  const { marker } = cache;
+  setImmediate(() => done(null, marker));
+  if (!cache.isBusy) writeNext(cache);
+});

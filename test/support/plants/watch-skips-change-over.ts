@@ -1,0 +1,8 @@
+/** Planted bug: a watcher that resumes from a past revision gets only new events, and misses those in between. */
+import { WatchHub } from '../../../packages/replica/src/watches/watch-hub.js';
+import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+
+wrap(WatchHub.prototype, 'advance', (advance, hub) => (watcher) => {
+  watcher.advanceTo(hub['live'] + 1);
+  advance(watcher);
+});
