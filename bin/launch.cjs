@@ -1,4 +1,4 @@
-// Starts a program for the launchers in this folder, or says what to run when it is not built yet.
+// Starts a program for the launchers in this directory, or prints how to build it.
 //
 // It starts the bundle (scripts/bundle.mjs), which takes half the time. It starts the modules instead when they are
 // newer, and with node --import, because drills and tests replace single modules that way.

@@ -1,9 +1,9 @@
-# Alerts on the metrics of kvd, for `rule_files` of Prometheus. The job of the scrapes is called kvd.
+# Alerts on the metrics of kvd, for `rule_files` of Prometheus. They expect the scrape job to be named kvd.
 groups:
   - name: kvd
     rules:
       - alert: KvdReplicaDown
-        # Quiet while all members answer: then this one was removed, and only Prometheus still lists it.
+        # Does not fire while all members respond: this target was then removed, and only Prometheus still lists it.
         expr: |
           up{job="kvd"} == 0 unless on () (
             count(up{job="kvd"} == 1) >= max(sum without (role) (kvd_members))
@@ -12,31 +12,31 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer. The cluster survives one failure less."
+          summary: "{{ $labels.instance }} is not responding. The cluster can tolerate one fewer failure."
       - alert: KvdMetricsRefused
         expr: kvd_ready == 1 unless kvd_revision
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} gives no metrics to Prometheus without a valid token, so most alerts cannot fire."
+          summary: "{{ $labels.instance }} refuses metrics because Prometheus has no valid token, so most alerts cannot fire."
       - alert: KvdNoQuorum
         expr: max(kvd_ready) == 0 or max(up{job="kvd"}) == 0
         for: 10s
         labels: { severity: critical }
         annotations:
-          summary: "No replica takes writes: a majority is missing."
+          summary: "No replica accepts writes: there is no quorum."
       - alert: KvdNotReady
         expr: kvd_ready == 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "Replica {{ $labels.replica }} cannot reach a leader. Its /readyz and its log say why."
+          summary: "Replica {{ $labels.replica }} cannot reach a leader. See its /readyz and its log for the reason."
       - alert: KvdStopped
         expr: kvd_role{role="stopped"} == 1
         for: 10s
         labels: { severity: critical }
         annotations:
-          summary: "Replica {{ $labels.replica }} runs, but does not vote. `kvctl status` says why, and what helps."
+          summary: "Replica {{ $labels.replica }} is running but not voting. `kvctl status` shows the reason and the fix."
       - alert: KvdApplyFailed
         expr: kvd_apply_failed_slot > 0
         labels: { severity: critical }
@@ -46,21 +46,21 @@ groups:
         expr: sum(increase(kvd_elections_won_total[1h])) > 5
         labels: { severity: warning }
         annotations:
-          summary: "A leader was lost {{ $value | humanize }} times in an hour: a machine stalls, or the timing is too tight."
+          summary: "The leader failed {{ $value | humanize }} times in an hour: a machine is stalling, or the election timeout is too short."
       - alert: KvdBehind
         expr: max(kvd_chosen_through_slot) - on () group_right () kvd_applied_through_slot > 10000
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Replica {{ $labels.replica }} stays behind the others."
+          summary: "Replica {{ $labels.replica }} is lagging behind the others."
       - alert: KvdSlowDisk
         expr: histogram_quantile(0.99, sum by (replica, le) (rate(kvd_log_write_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "A synced write of replica {{ $labels.replica }} takes {{ $value | humanizeDuration }} (p99)."
+          summary: "A synced log write on replica {{ $labels.replica }} takes {{ $value | humanizeDuration }} (p99)."
       - alert: KvdStorageFailed
-        # Ends when a disk that was full has room again.
+        # Resolves when a disk that was full has free space again.
         expr: |
           increase(kvd_storage_failures_total[10m]) > 0
           unless ignoring (part) (kvd_disk_reserve_used == 0 and max_over_time(kvd_disk_reserve_used[10m]) == 1)
@@ -71,7 +71,7 @@ groups:
         expr: kvd_damage_repaired > 0
         labels: { severity: warning }
         annotations:
-          summary: "Replica {{ $labels.replica }} found its {{ $labels.part }} damaged and mended it: its disk may fail soon. `kvctl status` says more."
+          summary: "Replica {{ $labels.replica }} found its {{ $labels.part }} corrupted and repaired it: its disk may fail soon. See `kvctl status` for details."
       - alert: KvdDiskFillsUp
         expr: kvd_disk_free_bytes < 0.1 * kvd_disk_total_bytes
         for: 5m
@@ -82,42 +82,42 @@ groups:
         expr: kvd_disk_reserve_used == 1
         labels: { severity: critical }
         annotations:
-          summary: "The disk of replica {{ $labels.replica }} is full. It lives on its reserve, and stops voting after that."
+          summary: "The disk of replica {{ $labels.replica }} is full. It is using its reserved space, and will stop voting when that runs out."
       - alert: KvdFewOpenFiles
         expr: process_open_fds{job="kvd"} > 0.9 * process_max_fds
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Replica {{ $labels.replica }} has {{ $value }} open files, and may soon take no connection."
+          summary: "Replica {{ $labels.replica }} has {{ $value }} open files, and may soon be unable to accept connections."
       - alert: KvdTokenCrowds
         expr: kvd_token_held_back == 1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The token {{ $labels.token }} keeps taking more than its share of the cluster."
+          summary: "The token {{ $labels.token }} keeps exceeding its fair share, and is being throttled."
       - alert: KvdClockWrong
         expr: abs(kvd_clock_offset_seconds) > 5
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "The clock of replica {{ $labels.replica }} is {{ $value | humanizeDuration }} off."
-      # These two are of `kvctl archive run --metrics`, whose job is called kvd-archive.
+      # These two use the metrics of `kvctl archive run --metrics`, scraped by a job named kvd-archive.
       - alert: KvdArchiveBehind
         expr: kvd_archive_behind_seconds > 300 or up{job="kvd-archive"} == 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "The archive on {{ $labels.instance }} does not follow the cluster. Its log says why."
+          summary: "The archive on {{ $labels.instance }} is not keeping up with the cluster. See its log for the reason."
       - alert: KvdArchiveGap
-        # After a long stop the count begins anew, and has the gap in its first value.
+        # After a long outage the series restarts, and its first value already includes the gap.
         expr: |
           increase(kvd_archive_gaps_total[1h]) > 0
           or max_over_time((kvd_archive_gaps_total > 0 unless last_over_time(kvd_archive_gaps_total[5m] offset 2m))[1h:1m])
         labels: { severity: warning }
         annotations:
-          summary: "The archive on {{ $labels.instance }} has a gap: `kvctl archive status` shows what cannot be brought back."
+          summary: "The archive on {{ $labels.instance }} has a gap: `kvctl archive status` shows what cannot be restored."
       - alert: KvdCertificateEnds
         expr: kvd_tls_expiry_timestamp_seconds - time() < 21 * 86400
         labels: { severity: warning }
         annotations:
-          summary: "The {{ $labels.of }} of replica {{ $labels.replica }} ends in {{ $value | humanizeDuration }}."
+          summary: "The {{ $labels.of }} of replica {{ $labels.replica }} expires in {{ $value | humanizeDuration }}."

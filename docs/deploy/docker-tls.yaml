@@ -7,7 +7,7 @@
 #   cp docs/deploy/docker-tls.yaml docker-compose.override.yml
 #   docker compose up --build --detach
 #
-# Then this turns tokens on:
+# Then enable authentication:
 #
 #   docker compose exec -T kvd1 kvctl auth enable > admin.token
 #   docker compose run --rm -e KVCTL_TOKEN="$(cat admin.token)" client kvctl status

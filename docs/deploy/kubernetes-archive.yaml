@@ -1,4 +1,4 @@
-# Keeps every moment of the last 30 days of the cluster in kubernetes.yaml, on a volume of its own.
+# Archives the cluster in kubernetes.yaml to a separate volume, for point-in-time recovery within the last 30 days.
 #
 #   kvctl token create archive --role kvd-backup > archive.token
 #   kubectl create secret generic kvd-archive --from-file=archive.token --from-file=ca/ca.pem
@@ -17,7 +17,7 @@ metadata:
   name: kvd-archive
 spec:
   replicas: 1
-  # Two cannot write to one archive.
+  # An archive can have only one writer.
   strategy: { type: Recreate }
   selector: { matchLabels: { app: kvd-archive } }
   template:

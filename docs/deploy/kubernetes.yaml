@@ -1,12 +1,12 @@
 # Three replicas, each with a volume of its own. A pod that is lost comes back with its data; one whose volume is lost
-# learns everything from the others. Clients use kvd:15000 inside of the cluster.
+# resyncs from the others. Clients use kvd:15000 inside the Kubernetes cluster.
 #
 #   kvctl cert create --dir ca --hosts kvd --also kvd-0.kvd-peers,kvd-1.kvd-peers,kvd-2.kvd-peers
 #   kubectl create secret generic kvd-tls \
 #     --from-file=ca/ca.pem --from-file=ca/kvd.pem --from-file=ca/kvd.key
 #   kubectl apply -f kubernetes.yaml
 #
-# Keep ca/ca.key to yourself: it makes certificates. Turn on tokens (docs/SECURITY.md): the certificate alone lets every
+# Keep ca/ca.key secret: it issues certificates. Enable authentication (docs/SECURITY.md): TLS alone lets every
 # client in.
 apiVersion: v1
 kind: Service
@@ -65,14 +65,14 @@ spec:
       containers:
         - name: kvd
           image: kvd:local
-          # kvd-0 is replica 1, and so on. Once the members have changed, --peers names those of today.
+          # kvd-0 is replica 1, and so on. Once the members have changed, --peers must list the current ones.
           command: ["/bin/sh", "-c"]
           args:
             - exec kvd --id $((${HOSTNAME##*-} + 1)) --data /data/replica --listen 0.0.0.0:15000
               --peers 1=kvd-0.kvd-peers:15000,2=kvd-1.kvd-peers:15000,3=kvd-2.kvd-peers:15000
               --tls-ca /tls/ca.pem --tls-cert /tls/kvd.pem --tls-key /tls/kvd.key
           ports: [{ name: kvd, containerPort: 15000 }]
-          # Alive, not ready: a replica that lacks the others must not be restarted. A start reads all data first.
+          # Probes liveness, not readiness: a replica without a quorum must not be restarted. Startup reads all data first.
           startupProbe:
             { httpGet: { path: /livez, port: kvd, scheme: HTTPS }, periodSeconds: 2, failureThreshold: 300 }
           # A machine that is busy for some seconds must not lose its replica.

@@ -74,7 +74,7 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
       await page.getByRole('status').getByText('The page goes on with replica').waitFor();
       await page.getByRole('link', { name: 'Cluster' }).click();
       await page.getByText('Works, with something to mend').waitFor();
-      await page.getByText('Replica 1 is cut off from the others').waitFor();
+      await page.getByText('Replica 1 is partitioned from the others').waitFor();
       t.match(await cluster('reconnect', '1'), { code: 0, stderr: '' });
       await page.getByText('All is well').waitFor();
       await page.close();
@@ -106,7 +106,7 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     // Simulates that requests which need a majority get no response.
     await browser.route('**/v1/auth*', () => undefined);
     const page = await openConsole(browser, port, '#/cluster');
-    await page.getByText('No reads and no writes: only 1 of 3').waitFor();
+    await page.getByText('Reads and writes are unavailable: only 1 of 3').waitFor();
     await browser.unroute('**/v1/auth*');
     await page.getByRole('link', { name: 'Data' }).click();
     await page.getByRole('alert').getByText('This may be old.').waitFor();

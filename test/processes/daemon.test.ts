@@ -115,7 +115,7 @@ test('startup waits for an unresponsive disk, reports that, and exits on SIGTERM
   await until(async () => (await http(port, 'GET', '/livez')).status === 200, '/livez');
   t.match(await http(port, 'GET', '/readyz'), {
     status: 503,
-    text: /this replica is starting: it reads its data/,
+    text: /this replica is starting: it is reading its data/,
   });
   t.equal(await stopped.kill('SIGTERM'), 0);
 
@@ -228,7 +228,7 @@ test('kvd exits with 3 if its directory is in use or not its own, and with 5 if 
     3,
     /belongs to replica 1, this is replica 2/,
   );
-  await refuses(t, one(port, join(directory, 'other')), 5, new RegExp(`127.0.0.1:${port} is taken`));
+  await refuses(t, one(port, join(directory, 'other')), 5, new RegExp(`127.0.0.1:${port} is already in use`));
   t.equal(await kvd.kill('SIGTERM'), 0, 'a replica without its peers ends cleanly too');
 });
 

@@ -40,7 +40,7 @@ test('two processes on copies of one directory both stop voting, and the remaini
   await until(async () => isOut({ ...(await cluster.status(3)) }), 'replica 3 knows that it runs twice');
   await until(async () => isOut(await status(port)), 'so does its twin');
   const told = await runProgram(kvctlBin, ['--endpoints', cluster.endpoints.join(), 'status']);
-  t.match(told.stdout, 'Replica 3 runs twice, on copies of one data directory');
+  t.match(told.stdout, 'Replica 3 is running twice, on copies of one data directory');
   t.match(told.stdout, where);
   const kv = await cluster.connect();
   t.teardown(() => kv.close());

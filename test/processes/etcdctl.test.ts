@@ -127,7 +127,7 @@ test('etcdctl works against a kvd cluster', { skip }, async (t) => {
   await is(`move-leader ${leader === '1' ? 2 : 1}`, /Leadership transferred/);
   await is('defrag', /Finished defragmenting/);
   await is('endpoint hashkv', /127\.0\.0\.1/);
-  await is('snapshot save nowhere', /kvd does not offer this: /);
+  await is('snapshot save nowhere', /not supported by kvd: /);
 
   await is('role add app', /Role app created/);
   await is('role grant-permission app readwrite a aa', /updated/);

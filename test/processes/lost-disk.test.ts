@@ -309,7 +309,8 @@ test('the replica that bootstrapped a cluster restarts first, with an empty disk
   t.equal((await http(first, 'PUT', '/v1/kv/b', { body: 'new' })).status, 200);
   running = [await start.one(2), await start.one(3)];
   t.equal(await writer.ended, 6, 'what somebody has written is not put away');
-  const why = /What was written here since is in .* move .* away and start with --join .*delete .*removed/;
+  const why =
+    /The data written here since then is in .* move .* away and start with --join .*delete .*removed/;
   t.match(writer.stderr, why);
   const again = start.process(1);
   t.equal(await again.ended, 6);

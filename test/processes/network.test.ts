@@ -121,7 +121,7 @@ test('a replica whose own host name resolves to loopback warns that other machin
   await until(() => alone.stderr.includes('kvd: WARNING'), 'a warning');
   t.match(
     alone.stderr,
-    /it listens on 127\.0\.0\.1 only, because that is the address of db1\.test here: .*--listen 0\.0\.0\.0:/,
+    /it listens on 127\.0\.0\.1 only, because db1\.test resolves to that address on this machine: .*--listen 0\.0\.0\.0:/,
   );
   const peers = `1=db1.test:${two},2=db2.test:${three}`;
   const both = [start(1, 'one', peers), start(2, 'two', peers)];

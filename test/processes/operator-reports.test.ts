@@ -54,7 +54,7 @@ test('a state that was rebuilt while its replica ran is reported until the repai
     () => cluster.log(3),
   );
   t.ok(cluster.isRunning(3) && cluster.pid(3) === pid, 'the process is the same');
-  const TOLD = /Replica 3 found its state damaged on .* delete the file repairs/;
+  const TOLD = /Replica 3 found its state corrupted on .* delete the file repairs/;
   t.match((await kvctl(cluster, 1, 'status')).stdout, TOLD);
   t.match(jsonLines(await kvctl(cluster, 1, '-o', 'json', 'status'))[2], {
     id: 3,

@@ -202,7 +202,10 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
   ]);
   t.equal(run(process.execPath, ['d.mjs']), '2\n');
   run(bin('esbuild'), ['c.mjs', '--bundle', '--platform=node', '--format=esm', '--outfile=e.mjs', BANNER]);
-  t.throws(() => run(process.execPath, ['e.mjs']), /a bundler must leave kvd out of its bundle/);
+  t.throws(
+    () => run(process.execPath, ['e.mjs']),
+    /configure your bundler to treat kvd as an external package/,
+  );
 
   t.comment('types');
   for (const [module, resolution, ending] of COMPILERS) {

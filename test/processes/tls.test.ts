@@ -189,7 +189,10 @@ test('an invalid certificate is rejected with the reason, and renewed certificat
   authority.issue({ name: 'db3' });
   await cluster.start(3);
   await said(1, /"event":"peer-refused".*replica 3 at 127\.0\.0\.1:\d+: its certificate is for clients only/);
-  await said(3, /others refuse it: the certificate must be for servers and for clients/);
+  await said(
+    3,
+    /peers and clients will reject its certificate: the certificate must be for servers and for clients/,
+  );
 
   authority.issue({ name: 'db3', hosts: HOSTS, days: 5 });
   await said(3, /"event":"tls-files-renewed"/);
@@ -224,7 +227,7 @@ test('an invalid certificate is rejected with the reason, and renewed certificat
 
   const { endpoints } = cluster;
   const cases: readonly (readonly [string, TlsOptions, RegExp])[] = [
-    ['no certificate', { ca: authority.ca }, /clients must show a certificate/],
+    ['no certificate', { ca: authority.ca }, /requires a client certificate/],
     [
       'an expired one',
       { ca: authority.ca, ...authority.issue({ name: 'old', days: -1 }) },

@@ -45,7 +45,7 @@ export class ReplicaProcess {
     if (!existsSync(PROGRAM))
       throw new KvdError(
         'KVD_INTERNAL',
-        `${PROGRAM} is missing: a bundler must leave kvd out of its bundle, as an external package`,
+        `${PROGRAM} is missing: configure your bundler to treat kvd as an external package`,
         'not-done',
       );
     this.#log = log;
@@ -63,14 +63,15 @@ export class ReplicaProcess {
     this.ended = new Promise((resolve) => {
       this.#child.once('error', (error) => resolve(this.#describeExit(error.message)));
       this.#child.once('close', (code, signal) =>
-        resolve(this.#describeExit(signal === null ? `it exited with ${code}` : `${signal} ended it`)),
+        resolve(this.#describeExit(signal === null ? `exit code ${code}` : `killed by ${signal}`)),
       );
     });
     this.ready = new Promise((resolve, reject) => {
       this.#child.on('message', (message: FromReplica) => {
         if (message.type === 'ready') resolve(message);
         else if (message.type === 'failed') this.#failed = message;
-        else if (message.type === 'waits') this.#warn(`the replica waits for its disk: ${message.reason}`);
+        else if (message.type === 'waits')
+          this.#warn(`the replica is waiting for its disk: ${message.reason}`);
         else this.#reports.get(message.number)?.(message.status);
       });
       void this.ended.then(({ error }) => reject(error));
@@ -133,7 +134,7 @@ export class ReplicaProcess {
     }
     const tail = this.#log.tail();
     const lines = tail === '' ? '' : `. The last lines of its log:\n${tail}`;
-    const error = new KvdError('KVD_UNAVAILABLE', `the replica has ended: ${how}${lines}`);
+    const error = new KvdError('KVD_UNAVAILABLE', `the replica process exited: ${how}${lines}`);
     return { error, isCrash: true };
   }
 }

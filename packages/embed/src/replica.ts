@@ -32,7 +32,10 @@ export async function startReplica(options: ReplicaOptions): Promise<Replica> {
   const unsupported = whyNoReplicaOn(process.platform);
   if (unsupported !== null) throw new KvdError('KVD_BAD_REQUEST', unsupported);
   if (typeof options !== 'object' || options === null)
-    throw new KvdError('KVD_BAD_REQUEST', 'startReplica() needs { data }, the directory of the data');
+    throw new KvdError(
+      'KVD_BAD_REQUEST',
+      'startReplica() requires an options object with { data }, the path of the data directory',
+    );
   const { log: target, ...others } = options;
   const given = copyOf(others);
   const log = openLog(target);

@@ -134,7 +134,7 @@ test('a crashed replica is restarted, until it is in a crash loop', async (t) =>
   while (!replica.signal.aborted) await crash();
   const reason: unknown = replica.signal.reason;
   t.ok(reason instanceof KvdError);
-  t.match(reason, { code: 'KVD_UNAVAILABLE', message: /SIGKILL ended it\. The last lines of its log:\n\{/ });
+  t.match(reason, { code: 'KVD_UNAVAILABLE', message: /killed by SIGKILL\. The last lines of its log:\n\{/ });
   await t.rejects(replica.status(), reason as KvdError);
   await t.rejects(kv.get('a'), { code: 'KVD_CLOSED' });
 });

@@ -154,7 +154,7 @@ test('applications written for etcd run on kvd, and their data is visible to all
     const done = { succeeded: true, responses: [{ response_delete_range: { deleted: '1' } }] };
     t.match(await post('/v3/kv/txn', txn), { succeeded: true, responses: [{ response_txn: done }] });
     t.match(await post('/v3/kv/range', {}), { code: 3, message: 'etcdserver: key is not provided' });
-    const notBase64 = { code: 3, message: 'key must be text in base64' };
+    const notBase64 = { code: 3, message: 'key must be a base64 string' };
     t.match(await post('/v3/kv/put', { key: '/registry/a.b', value: 'MQ==' }), notBase64);
     t.match(await post('/v3/maintenance/snapshot', {}), { code: 12, message: /kvctl snapshot save/ });
   });

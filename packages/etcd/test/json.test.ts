@@ -100,7 +100,10 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     const origin = { Origin: 'http://elsewhere.example' };
     const page = new Talk(t, `ws://${address}/v3/watch`, [], origin);
     t.match(await refusalOf(page), [403, { code: 7, message: /may not use this replica/ }]);
-    t.match(await refusalOf(new Talk(t, `ws://${address}/v3/kv/put`)), [501, { message: /takes POST only/ }]);
+    t.match(await refusalOf(new Talk(t, `ws://${address}/v3/kv/put`)), [
+      501,
+      { message: /accepts only POST/ },
+    ]);
     t.match(await refusalOf(new Talk(t, `ws://${address}/v3/nothing`)), [404, { code: 5 }]);
   });
 
@@ -131,7 +134,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     t.match(await post('/v3/kv/txn', `{"success":[{"requestPut":${put}}]}`), { succeeded: true });
     t.match(await post('/v3/kv/range', { key: base64('leased') }), { kvs: [{ lease: ID }] });
     t.match(await post('/v3/lease/revoke', `{"ID":${ID}}`), { header: {} });
-    t.match(await post('/v3/kv/put', `{"key":${ID}}`), { message: 'key must be text in base64' });
+    t.match(await post('/v3/kv/put', `{"key":${ID}}`), { message: 'key must be a base64 string' });
   });
 
   await t.test('base64 is accepted in the same forms as in Go', async (t) => {

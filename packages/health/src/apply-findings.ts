@@ -47,8 +47,8 @@ function failureText(failure: Fields): string {
   const what =
     typeof failure.index === 'number'
       ? `command ${numberIn(failure, 'slot')}:${failure.index} (${command})`
-      : 'the work for the batch as a whole';
-  const more = 'details' in failure ? '' : " (an admin's token shows more)";
+      : 'processing of the batch as a whole';
+  const more = 'details' in failure ? '' : ' (use an admin token to see details)';
   return `${what} fails with ${applyErrorText(failure)}${more}`;
 }
 

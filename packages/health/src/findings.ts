@@ -57,7 +57,7 @@ function checkQuorum({ replicas, isLocal, voters, missing, up, majority }: Clust
     return [
       alarm(
         0,
-        `No reads and no writes: ${listed(wiped)} lost their disks, and the others are too few to know what was acknowledged. Make a new cluster of what is left.`,
+        `Reads and writes are unavailable: ${listed(wiped)} lost their disks, and too few others remain to determine what was acknowledged. Recover a new cluster from the remaining data.`,
         RECOVER,
       ),
     ];
@@ -67,12 +67,19 @@ function checkQuorum({ replicas, isLocal, voters, missing, up, majority }: Clust
     const remedies = [
       away.length > 0 && `start ${listed(away)}`,
       ended.length > 0 && `renew the certificate of ${listed(ended)}`,
-      full.length > 0 && `make room on the full ${full.length === 1 ? 'disk' : 'disks'} of ${listed(full)}`,
+      full.length > 0 &&
+        `free up space on the full ${full.length === 1 ? 'disk' : 'disks'} of ${listed(full)}`,
     ].filter(Boolean);
-    const sentence = `No reads and no writes: only ${up} of ${voters.length} voting replicas ${away.length < missing.length ? 'can vote' : 'run'}, and ${majority} have to. Nothing is lost while their disks are there: ${remedies.join(', and ')}.`;
+    const sentence = `Reads and writes are unavailable: only ${up} of ${voters.length} voting replicas ${away.length < missing.length ? 'can vote' : 'are running'}, and a quorum needs ${majority}. No data is lost as long as their disks are intact: ${remedies.join(', and ')}.`;
     if (isLocal && away.length > 0) return [alarm(0, sentence, 'kvctl cluster up')];
     if (voters.length - away.length >= majority) return [alarm(0, sentence, ended.length > 0 ? RENEW : '')];
-    return [alarm(0, `${sentence} If they are gone for good, make a new cluster of what is left.`, RECOVER)];
+    return [
+      alarm(
+        0,
+        `${sentence} If they are permanently lost, recover a new cluster from the remaining data.`,
+        RECOVER,
+      ),
+    ];
   }
   // Stuck replicas cannot be leader, and are reported in a separate finding.
   if (!hasLeader && replicas.some(isStuck)) return [];
@@ -80,14 +87,14 @@ function checkQuorum({ replicas, isLocal, voters, missing, up, majority }: Clust
     return [
       alarm(
         0,
-        'No replica leads, so nothing can be written. An election usually takes less than a second. If this stays, the replicas cannot reach each other.',
+        'There is no leader, so nothing can be written. An election usually takes less than a second. If this persists, the replicas cannot reach each other.',
       ),
     ];
   if (missing.length === 0 || up > majority) return [];
   return [
     warning(
       0,
-      `The cluster works, but one more failure stops it: ${up} of ${voters.length} voting replicas run, and ${majority} have to.`,
+      `The cluster is available, but cannot tolerate another failure: ${up} of ${voters.length} voting replicas are running, and a quorum needs ${majority}.`,
     ),
   ];
 }
@@ -137,7 +144,7 @@ function duplicateIncarnationAlarm([id, addresses]: readonly [number, readonly s
   const where = addresses.length > 1 ? `, at ${addresses.join(' and ')}` : '';
   return alarm(
     id,
-    `Replica ${id} runs twice, on copies of one data directory${where}. Neither process has a vote until one of them is stopped. Delete the directory of that one.`,
+    `Replica ${id} is running twice, on copies of one data directory${where}. Neither process can vote until one of them is stopped. Stop one, and delete its data directory.`,
   );
 }
 
@@ -153,7 +160,7 @@ function checkStateHashes(replicas: readonly ReplicaHealth[]): Finding[] {
       return [
         alarm(
           id,
-          `Replicas ${other.id} and ${id} have different data after the same changes. The one that is wrong takes a copy from the others by itself; save a backup now.`,
+          `Replicas ${other.id} and ${id} have different data after the same changes. The diverged replica will automatically fetch a snapshot from the others. Save a backup now.`,
           'kvctl snapshot save backup.kvd',
         ),
       ];
@@ -172,7 +179,7 @@ function checkClusterVersion(replicas: readonly ReplicaHealth[]): Finding[] {
   const levelOf = ({ status }: ReplicaHealth): number => numberIn(status, 'ownLevel');
   const own = levelOf(leader);
   if (own === 0 || !replicas.some((each) => levelOf(each) > own)) return [];
-  const sentence = `Replica ${leader.id}, which leads, runs an older version than others. The cluster stays at level ${numberIn(leader.status, 'level')} until it is upgraded, too.`;
+  const sentence = `Replica ${leader.id}, the leader, runs an older release than other replicas. The cluster version stays at ${numberIn(leader.status, 'level')} until it is upgraded, too.`;
   return [note(leader.id, sentence)];
 }
 
@@ -184,6 +191,9 @@ function checkExposure(replicas: readonly ReplicaHealth[]): Finding[] {
     if (reason !== '') byReason.set(reason, [...(byReason.get(reason) ?? []), id]);
   }
   return [...byReason].map(([reason, ids]) =>
-    warning(ids.length === 1 ? (ids[0] ?? 0) : 0, `Strangers can use ${listed(ids)}: ${reason}.`),
+    warning(
+      ids.length === 1 ? (ids[0] ?? 0) : 0,
+      `Unauthenticated clients can use ${listed(ids)}: ${reason}.`,
+    ),
   );
 }

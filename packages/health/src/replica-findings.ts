@@ -51,10 +51,13 @@ export function* checkReplica(replica: ReplicaHealth, cluster: ClusterHealthCont
 
 /** By process state: why a replica of a local development cluster does not respond, and the command that helps. */
 const LOCAL_PROCESS_ADVICE: Readonly<Record<string, readonly [why: string, command: string]>> = {
-  running: ['runs, but nothing is heard of it: one of the two is cut off, or has lost its disk', 'status'],
-  stopped: ['does not run. Start it again', 'cluster restart ID'],
-  paused: ['is paused. Let it go on', 'cluster resume ID'],
-  'cut-off': ['is cut off from the others. Reconnect it', 'cluster reconnect ID'],
+  running: [
+    'is running but silent: either it or the reporting replica is partitioned, or has lost its disk',
+    'status',
+  ],
+  stopped: ['is not running. Restart it', 'cluster restart ID'],
+  paused: ['is paused. Resume it', 'cluster resume ID'],
+  'cut-off': ['is partitioned from the others. Reconnect it', 'cluster reconnect ID'],
 };
 
 function unreachable(
@@ -67,24 +70,24 @@ function unreachable(
   const [, starting] = /^KVD_UNAVAILABLE: (.*)$/.exec(error) ?? [];
   if (starting !== undefined) return warning(id, `${name}: ${starting}.`);
   if (hasBadCertificate(replica))
-    return alarm(id, `${name} runs at ${address}, but ${error}. Give it a new one.`, RENEW);
+    return alarm(id, `${name} is running at ${address}, but ${error}. Issue it a new one.`, RENEW);
   const [why, command] = LOCAL_PROCESS_ADVICE[process] ?? [];
   if (command !== undefined)
     return warning(id, `Replica ${id} ${why}.`, `kvctl ${command.replace('ID', String(id))}`);
   const more =
-    leaderNote === '' || leaderNote === 'cannot be reached' ? '' : ` The leader says: ${leaderNote}.`;
+    leaderNote === '' || leaderNote === 'cannot be reached' ? '' : ` The leader reports: ${leaderNote}.`;
   if (isLocal)
     return warning(
       id,
-      `${name} does not answer (${error}). Start it again.${more}`,
+      `${name} is not responding (${error}). Restart it.${more}`,
       `kvctl cluster restart ${id}`,
     );
-  const sentence = `${name} does not answer at ${address} (${error}). Start it again on its machine.`;
+  const sentence = `${name} is not responding at ${address} (${error}). Restart it on its machine.`;
   // A membership change requires a majority.
   if (voters.length > 0 && up < majority) return warning(id, sentence + more);
   return warning(
     id,
-    `${sentence} If the machine is gone for good, replace it by a new one.${more}`,
+    `${sentence} If the machine is permanently lost, replace it with a new one.${more}`,
     `kvctl member replace ${id} NEW`,
   );
 }
@@ -97,12 +100,12 @@ function* checkProgress(
   const own = textIn(status, 'reason');
   const reason = leaderNote === '' || (isStopped && own !== '') ? own : leaderNote;
   const { down, ready } = status;
-  if (isStopped) yield alarm(id, `Replica ${id} takes no part: ${reason}.`);
+  if (isStopped) yield alarm(id, `Replica ${id} is not participating: ${reason}.`);
   else if (reason !== '') yield (ready === false ? warning : note)(id, `Replica ${id}: ${reason}.`);
   if (Array.isArray(down) && down.length > 0)
     yield warning(
       id,
-      `Replica ${id} runs without its ${down.join(' and ')}, which somebody stopped on purpose.`,
+      `Replica ${id} is running without its ${down.join(' and ')}, which fault injection has stopped.`,
       `kvctl chaos show --replica ${id}`,
     );
   const copying = fieldsIn(status, 'copying');
@@ -111,13 +114,13 @@ function* checkProgress(
   if ('from' in copying)
     yield note(
       id,
-      `Replica ${id} copies the data of replica ${numberIn(copying, 'from')}: ${copied(copying)}.`,
+      `Replica ${id} is receiving a snapshot from replica ${numberIn(copying, 'from')}: ${copied(copying)}.`,
     );
   // Without a token, a replica leaves this field out of its status.
   else if (lag > BEHIND_SLOTS && 'appliedThrough' in status)
     yield note(
       id,
-      `Replica ${id} ${applied === 0 ? 'has no data yet' : `is ${lag} steps behind the others`}, and catches up by itself.`,
+      `Replica ${id} ${applied === 0 ? 'has no data yet' : `is ${lag} slots behind the others`}, and is catching up automatically.`,
     );
 }
 
@@ -135,7 +138,7 @@ function* checkThrottledTokens({ id, status }: ReplicaHealth): Iterable<Finding>
   for (const use of listIn(status, 'busiest').filter(({ heldBack }) => heldBack === true))
     yield note(
       id,
-      `The token ${textIn(use, 'token')} sends ${numberIn(use, 'requestsPerSecond')} requests and ${Math.ceil(numberIn(use, 'bytesPerSecond') / 1024)} KiB a second. They wait, so that those of others can pass. --rate and --rate-bytes bound it.`,
+      `The token ${textIn(use, 'token')} sends ${numberIn(use, 'requestsPerSecond')} requests and ${Math.ceil(numberIn(use, 'bytesPerSecond') / 1024)} KiB per second. It is being throttled so that other clients are not starved. Limit it with --rate and --rate-bytes.`,
       'kvctl token update --help',
     );
 }
@@ -143,10 +146,11 @@ function* checkThrottledTokens({ id, status }: ReplicaHealth): Iterable<Finding>
 function* checkDisk(replica: ReplicaHealth, { up }: ClusterHealthContext): Iterable<Finding> {
   const { id, status, load } = replica;
   if (isDiskFull(replica)) {
-    const next = roleOf(replica) === 'stopped' ? 'and it goes on by itself' : 'before it stops voting';
+    const next =
+      roleOf(replica) === 'stopped' ? 'and it will resume automatically' : 'before it stops voting';
     yield alarm(
       id,
-      `The disk of replica ${id} is full: ${mebibytes(numberIn(status, 'roomLeftBytes'))} are left, and it lives on its reserve. Make room there, ${next}.`,
+      `The disk of replica ${id} is full: ${mebibytes(numberIn(status, 'roomLeftBytes'))} are left, and it is using its reserved space. Free up disk space, ${next}.`,
     );
   }
   const repair = listIn(status, 'repairs').at(-1);
@@ -154,7 +158,7 @@ function* checkDisk(replica: ReplicaHealth, { up }: ClusterHealthContext): Itera
     const date = new Date(numberIn(repair, 'atMs')).toISOString().slice(0, 10);
     yield warning(
       id,
-      `Replica ${id} found its ${textIn(repair, 'part')} damaged on ${date}, and mended it: ${textIn(repair, 'reason')}. Its disk may fail soon: look at it. Then delete the file repairs in its data directory, and this warning ends.`,
+      `Replica ${id} found its ${textIn(repair, 'part')} corrupted on ${date}, and repaired it: ${textIn(repair, 'reason')}. Its disk may fail soon, so check it. To clear this warning, delete the file repairs in its data directory.`,
     );
   }
   if (!load) return;
@@ -162,19 +166,19 @@ function* checkDisk(replica: ReplicaHealth, { up }: ClusterHealthContext): Itera
   if (free > 0 && free < FREE_BYTES_WARNING && !isDiskFull(replica))
     yield (free < FREE_BYTES_ALARM ? alarm : warning)(
       id,
-      `The disk of replica ${id} has ${mebibytes(free)} left. Make room, or keep less history.`,
+      `The disk of replica ${id} has ${mebibytes(free)} left. Free up disk space, or retain less history.`,
       'kvctl compact --help',
     );
   const syncMs = numberIn(load, 'syncMs');
   if (syncMs <= SLOW_SYNC_MS) return;
   const slow = `The disk of replica ${id} is slow: a write takes ${Math.round(syncMs)} ms.`;
   if (roleOf(replica) !== 'leader')
-    yield warning(id, `${slow} It does not lead, so the others do not wait for it.`);
-  else if (up === 1) yield warning(id, `${slow} Everybody waits for it.`);
+    yield warning(id, `${slow} It is not the leader, so the others do not wait for it.`);
+  else if (up === 1) yield warning(id, `${slow} All writes wait for it.`);
   else
     yield warning(
       id,
-      `${slow} It leads, so everybody may wait for it. Let another one lead.`,
+      `${slow} It is the leader, so all requests may be delayed. Transfer leadership to another replica.`,
       'kvctl member move-leader',
     );
 }
@@ -186,7 +190,7 @@ function* checkDisk(replica: ReplicaHealth, { up }: ClusterHealthContext): Itera
 function checkClockSkew({ id, status }: ReplicaHealth): Finding[] {
   const aheadMs = numberIn(status, 'clockOffsetMs');
   if (Math.abs(aheadMs) < CLOCK_WARNING_MS) return [];
-  const sentence = `The clock of replica ${id} is ${duration(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'} those of the others. Times in the history may be wrong, and certificates count as expired or not yet valid. Set it, and keep it right with NTP.`;
+  const sentence = `The clock of replica ${id} is ${duration(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'} those of the others. Times in the history may be wrong, and certificates may appear expired or not yet valid. Correct the clock, and keep it synchronized with NTP.`;
   return [warning(id, sentence)];
 }
 
@@ -201,7 +205,7 @@ export function historySentence(status: ReplicaHealth['status']): string {
   const age = ms > 0 ? `, ${duration(ms)} or more ago` : '';
   const systemSentence =
     systemCompactRevision > gone
-      ? ` That of kvd/, and of all keys at once, goes back to revision ${systemCompactRevision + 1}.`
+      ? ` For the system keyspace (kvd/), and for reads of all keys at once, it goes back to revision ${systemCompactRevision + 1}.`
       : '';
   return `The history goes back to ${gone === 0 ? 'the first revision' : `revision ${gone + 1}${age}`}.${systemSentence}`;
 }

@@ -34,10 +34,10 @@ test('a healthy cluster has no findings', async (t) => {
 
 test('with one replica down, the findings say that the cluster still works and what to do', async (t) => {
   const [spare, gone] = findings({ replicas: [up(1), up(2), down(3)], nowMs: 0 });
-  t.match(spare, { severity: 'warning', replica: 0, sentence: /one more failure stops it: 2 of 3/ });
+  t.match(spare, { severity: 'warning', replica: 0, sentence: /cannot tolerate another failure: 2 of 3/ });
   t.match(gone, {
     replica: 3,
-    sentence: /does not answer at 10\.0\.0\.3/,
+    sentence: /is not responding at 10\.0\.0\.3/,
     command: 'kvctl member replace 3 NEW',
   });
   const [, local] = findings({ replicas: [up(1, { local: true }), up(2), down(3)], nowMs: 0 });
@@ -48,24 +48,28 @@ test('with one replica down, the findings say that the cluster still works and w
 
 test('without a majority the alarm comes first', async (t) => {
   const [first] = said(up(1, { role: 'candidate' }), down(2), down(3));
-  t.match(first, /^alarm: No reads and no writes: only 1 of 3 .* start replicas 2 and 3/);
-  t.match(said(up(1, { role: 'follower' }), up(2), up(3))[0], /^alarm: No replica leads/);
+  t.match(first, /^alarm: Reads and writes are unavailable: only 1 of 3 .* start replicas 2 and 3/);
+  t.match(said(up(1, { role: 'follower' }), up(2), up(3))[0], /^alarm: There is no leader/);
   const cutFrom = { role: 'candidate', leader: 0 };
   const silent = { id: 3, address: '', error: 'nothing is heard of it', status: {} };
-  t.match(said(up(1, cutFrom), up(2, { leader: 3 }), silent)[0], /works, but/, 'replica 2 hears the leader');
+  t.match(
+    said(up(1, cutFrom), up(2, { leader: 3 }), silent)[0],
+    /is available, but/,
+    'replica 2 hears the leader',
+  );
 });
 
 test('if disks are full, the advice is to free space', async (t) => {
   const full = { role: 'stopped', reason: 'its log failed', roomLeftBytes: 0 };
   const [both] = said(up(1, full), up(2, { role: 'candidate' }), up(3, full));
-  t.match(both, /only 1 of 3 .* can vote.*: make room on the full disks of replicas 1 and 3\.$/);
+  t.match(both, /only 1 of 3 .* can vote.*: free up space on the full disks of replicas 1 and 3\.$/);
   t.match(
     said(up(1, full), up(2), down(3))[0],
-    /: start replica 3, and make room on the full disk of replica 1\.$/,
+    /: start replica 3, and free up space on the full disk of replica 1\.$/,
   );
   const low = { roomLeftBytes: 7.9 * 1024 ** 2 };
   t.match(said(up(1), up(2, low), up(3)), [
-    'alarm: The disk of replica 2 is full: 7 MiB are left, and it lives on its reserve. Make room there, before it stops voting.',
+    'alarm: The disk of replica 2 is full: 7 MiB are left, and it is using its reserved space. Free up disk space, before it stops voting.',
   ]);
   const load = { diskFreeBytes: low.roomLeftBytes };
   t.equal(said(up(1), { ...up(2, low), load }, up(3)).length, 1, 'it is said once');
@@ -81,7 +85,7 @@ test('a majority that lost its disks raises an alarm that recommends recovery', 
     sentence: /replicas 2 and 3 lost their disks/,
     command: /^kvctl recover/,
   });
-  t.match(said(on(1, 'old'), on(2, 'old'), on(3, 'new'))[0], /^alarm: No replica leads/, 'two are enough');
+  t.match(said(on(1, 'old'), on(2, 'old'), on(3, 'new'))[0], /^alarm: There is no leader/, 'two are enough');
 });
 
 test('replicas that applied the same slots must have the same data', async (t) => {
@@ -104,10 +108,10 @@ test('a full disk is an alarm, a slow one a warning', async (t) => {
   const load = { diskFreeBytes: 200 * 1024 ** 2, syncMs: 900 };
   t.match(said({ ...up(1), load }, up(2), up(3)), [
     /^alarm: .*200 MiB left/,
-    /^warning: .*takes 900 ms\. It leads/,
+    /^warning: .*takes 900 ms\. It is the leader/,
   ]);
   const slow = findings({ replicas: [up(1), { ...up(2), load: { syncMs: 900 } }, up(3)], nowMs: 0 });
-  t.match(slow, [{ sentence: /does not lead/, command: '' }], 'another leader would not help');
+  t.match(slow, [{ sentence: /is not the leader/, command: '' }], 'another leader would not help');
 });
 
 test('data corruption on a disk is reported', async (t) => {
@@ -115,7 +119,7 @@ test('data corruption on a disk is reported', async (t) => {
   const [told = ''] = said(up(1), up(2), up(3, { repairs }));
   t.match(
     told,
-    /^warning: Replica 3 found its log damaged on 1970-01-02.*checksum is wrong.*delete the file repairs/,
+    /^warning: Replica 3 found its log corrupted on 1970-01-02.*checksum is wrong.*delete the file repairs/,
   );
 });
 
@@ -124,13 +128,13 @@ test('only a throttled token is reported', async (t) => {
   const busiest = [use, { ...use, token: 'quiet', heldBack: false }];
   const told = said(up(1, { busiest }), up(2), up(3));
   t.equal(told.length, 1);
-  t.match(told[0], /^note: The token shop sends 9000 requests and 2 KiB a second/);
+  t.match(told[0], /^note: The token shop sends 9000 requests and 2 KiB per second/);
 });
 
 test('a snapshot transfer reports its progress', async (t) => {
   const copying = { from: 1, bytes: 300 * 1024 ** 2, ofBytes: 900 * 1024 ** 2, leftMs: 45_000 };
   t.same(said(up(1), up(2), up(3, { role: 'learner', appliedThrough: 0, copying })), [
-    'note: Replica 3 copies the data of replica 1: 300 MiB of about 900 MiB, 45 s left.',
+    'note: Replica 3 is receiving a snapshot from replica 1: 300 MiB of about 900 MiB, 45 s left.',
   ]);
   const unknown = { from: 1, bytes: 1024 ** 2, ofBytes: null, leftMs: null };
   t.match(said(up(1), up(2), up(3, { role: 'learner', copying: unknown }))[0], /: 1 MiB so far\.$/);
@@ -142,7 +146,7 @@ test('a leader on an older release than the others holds back the cluster versio
     up(2, { ownLevel: 5 }),
     up(3, { ownLevel: 5 }),
   );
-  t.match(only, /^note: Replica 1, which leads, runs an older version .* at level 4/);
+  t.match(only, /^note: Replica 1, the leader, runs an older release .* version stays at 4/);
   t.same(more, []);
   t.same(
     said(up(1, { level: 4, ownLevel: 5 }), up(2, { ownLevel: 4 }), up(3)),
@@ -158,7 +162,7 @@ test('a replica ID that is running twice raises a single alarm', async (t) => {
     up(2, { twins }),
     up(3, { role: 'stopped', ready: false, reason: 'x' }),
   );
-  t.match(only, /^alarm: Replica 3 runs twice, .* at 10\.0\.0\.3:15000 and 10\.0\.0\.9:15000\./);
+  t.match(only, /^alarm: Replica 3 is running twice, .* at 10\.0\.0\.3:15000 and 10\.0\.0\.9:15000\./);
   t.same(
     more.filter((sentence) => sentence.startsWith('alarm')),
     [],
@@ -186,7 +190,7 @@ test('only commands that can help are suggested', async (t) => {
 test('a new replica of a recovered cluster is not reported as a billion slots behind', async (t) => {
   const far = { chosenThrough: 1_000_065_448, appliedThrough: 1_000_065_448 };
   t.same(said(up(1, far), up(2, far), up(3, { chosenThrough: 0, appliedThrough: 0 })), [
-    'note: Replica 3 has no data yet, and catches up by itself.',
+    'note: Replica 3 has no data yet, and is catching up automatically.',
   ]);
 });
 
@@ -203,8 +207,8 @@ test('replicas that are stuck on a command raise one alarm, which names the comm
     'replicas 1, 2 and 3 at slot 51: command 51:2 (txn "a\\u001b[2J" base64:/w==, token "shop") fails with RangeError: too deep.',
   );
   t.match(only, 'RECOVERY.md');
-  t.match(all(brief), [/command 51:2 \(txn\) fails with RangeError \(an admin's token shows more\)/]);
-  t.match(all({ ...brief, index: null, type: null }), [/the work for the batch as a whole fails/]);
+  t.match(all(brief), [/command 51:2 \(txn\) fails with RangeError \(use an admin token to see details\)/]);
+  t.match(all({ ...brief, index: null, type: null }), [/processing of the batch as a whole fails/]);
   const past = { appliedThrough: 60, chosenThrough: 60 };
   t.match(
     said(up(1, past), up(2, past), stuck(3, brief))[0],

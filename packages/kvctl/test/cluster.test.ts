@@ -202,7 +202,7 @@ t.test('the status reports problems and their remedies', async (t) => {
   );
   t.match(
     findingsText([report(1, 'leader', open)], none, 0),
-    /warning: Strangers can use replica 1: it is open\.\n/,
+    /warning: Unauthenticated clients can use replica 1: it is open\.\n/,
   );
   t.equal(findingsText([report(1, 'leader')], none, 0), '', 'all is well');
 });

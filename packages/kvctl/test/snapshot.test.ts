@@ -31,7 +31,7 @@ const breakingOff = (response: ServerResponse): void => {
 };
 const overloaded = (response: ServerResponse): void => {
   response.statusCode = 429;
-  response.end('{"code":"KVD_OVERLOADED","message":"more than 2 snapshots at once"}\n');
+  response.end('{"code":"KVD_OVERLOADED","message":"too many concurrent snapshots (limit: 2)"}\n');
 };
 
 async function kvctl(
@@ -106,7 +106,7 @@ test('when a replica fails, the download restarts from the next replica', async 
   t.same(urls, ['/v1/snapshot?consistency=stale']);
   t.match(await kvctl([await replica(t, overloaded)], 'save', `${file}2`), {
     exitCode: 3,
-    message: /at once/,
+    message: /too many concurrent/,
   });
   const old = await replica(t, (response) => {
     response.statusCode = 404;

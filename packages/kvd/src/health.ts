@@ -25,7 +25,7 @@ function plainPort(flags: readonly string[]): string | null {
 
 async function get(port: string, path: string): Promise<{ readonly status: number; readonly text: string }> {
   const request = http.get({ host: '127.0.0.1', port, path, timeout: 2_500 });
-  request.on('timeout', () => request.destroy(new Error('no answer in time')));
+  request.on('timeout', () => request.destroy(new Error('the request timed out')));
   const [response] = (await once(request, 'response')) as [http.IncomingMessage];
   response.setEncoding('utf8');
   let text = '';

@@ -28,7 +28,7 @@ function stopOnSignal(log: DaemonLog, running: () => Daemon | null): void {
     signals += 1;
     log.logger.info(
       { event: 'signal', signal },
-      `${signal}: ${signals === 1 ? 'stopping' : 'ending at once'}`,
+      `${signal}: ${signals === 1 ? 'stopping' : 'exiting immediately'}`,
     );
     const daemon = running();
     if (signals > 1 || daemon === null) {
@@ -36,7 +36,10 @@ function stopOnSignal(log: DaemonLog, running: () => Daemon | null): void {
       process.exit(signals > 1 ? 128 + number : EXIT.clean);
     }
     setTimeout(() => {
-      log.logger.warn({ event: 'stop-cut-off' }, `not stopped within ${STOP_DEADLINE_MS} ms, ending now`);
+      log.logger.warn(
+        { event: 'stop-cut-off' },
+        `shutdown did not finish within ${STOP_DEADLINE_MS} ms, exiting now`,
+      );
       log.flush();
       process.exit(EXIT.clean);
     }, STOP_DEADLINE_MS);
@@ -70,7 +73,7 @@ async function run(options: KvdOptions, version: string): Promise<ExitCode> {
     daemon = await startDaemon(options, ports);
   } catch (error) {
     log.flush();
-    if (error instanceof Error) log.logger.debug({ stack: error.stack }, 'the start failed');
+    if (error instanceof Error) log.logger.debug({ stack: error.stack }, 'startup failed');
     throw error;
   }
   process.stdout.write(`kvd ready: replica ${options.id}, ${daemon.address}\n`);

@@ -117,7 +117,7 @@ test('the log is spooled while an archive is offline, also across a restart, and
   scene.readers.isAt('archive', 301);
   await scene.until(() => scene.events.length > 1, 'the word that nothing is kept');
   t.notOk(existsSync(scene.folder));
-  t.same(scene.events, ['log-kept', 'log-kept-no-more nobody needs it any more']);
+  t.same(scene.events, ['log-kept', 'log-kept-no-more no reader needs it anymore']);
 });
 
 test('an archive that never returns does not fill the disk', async (t) => {

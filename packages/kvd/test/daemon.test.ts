@@ -80,7 +80,7 @@ test('a daemon whose port is in use releases its data directory', async (t) => {
   const options = await optionsOf(1, `1=127.0.0.1:${port}`, data);
   await t.rejects(startDaemon(options, ports), {
     exitCode: 5,
-    message: `127.0.0.1:${port} is taken by another process`,
+    message: `127.0.0.1:${port} is already in use by another process`,
   });
   await new Promise((resolve) => blocker.close(resolve));
   const daemon = await startDaemon(options, ports);
@@ -101,7 +101,7 @@ test('binding is retried while the address is not yet assigned to the machine', 
   t.same(events, ['own-address-missing']);
   const taken = Object.assign(new Error('listen EADDRINUSE'), { code: 'EADDRINUSE' });
   await t.rejects(bindPort({ listen: () => Promise.reject(taken) }, where, trace), {
-    message: '192.0.2.1:1 is taken by another process',
+    message: '192.0.2.1:1 is already in use by another process',
   });
 });
 
@@ -111,5 +111,5 @@ test('the data directory of an embedded replica without a port needs --listen to
   t.match(daemon.status(), { address: 'none.invalid:1' });
   await daemon.stop();
   const again = await optionsFrom('--id', '1', '--data', data);
-  await t.rejects(startDaemon(again, ports), { exitCode: 2, message: /give --listen$/ });
+  await t.rejects(startDaemon(again, ports), { exitCode: 2, message: /specify --listen$/ });
 });

@@ -13,7 +13,7 @@ test('a replica warns when it is exposed to unauthenticated clients, and explain
 });
 
 test('tokens suppress the exposure warning only if TLS is required', async (t) => {
-  t.match(exposureOf(BEYOND, null, true), /tokens can be read on the way/);
-  t.match(exposureOf(BEYOND, { ...REQUIRED, mode: 'accept' }, true), /tokens can be read on the way/);
+  t.match(exposureOf(BEYOND, null, true), /tokens can be intercepted/);
+  t.match(exposureOf(BEYOND, { ...REQUIRED, mode: 'accept' }, true), /tokens can be intercepted/);
   t.equal(exposureOf(BEYOND, { ...REQUIRED, clients: 'optional' }, true), '');
 });

@@ -57,7 +57,7 @@ test('an invalid option is rejected, and the message uses its camelCase name', a
     [{ data, tlsCert: 'a' }, /^tlsCert needs tlsKey and tlsCa, too$/],
     [{ data, electionTimeoutMs: '5' }, /^electionTimeoutMs must be an integer from 10 to 600000: not "5"/],
     [{ data, join: 'a:1', listen: '127.0.0.1:1' }, /^id is missing/],
-    [{ data, listen: '0.0.0.0:15000' }, /give advertise too$/],
+    [{ data, listen: '0.0.0.0:15000' }, /specify advertise too$/],
     [{ data, listen: 15000 }, /^listen must be HOST:PORT: not 15000/],
   ];
   for (const [options, message] of wrong) {

@@ -167,7 +167,7 @@ test('a restore reverts keys to their past values, unless they were changed afte
   await refuses(t, send, {
     ...bad,
     body: { prefix: 'a', key: 'a', revision: 1 },
-    message: /^key: goes without/,
+    message: /^key: cannot be combined with/,
   });
   await refuses(t, send, { ...bad, body: { prefix: 'a', revision: 1, plan: 1 }, message: /^plan: must be/ });
   await refuses(t, send, {
@@ -291,7 +291,7 @@ test('a search finds text in keys and values, and returns excerpts', async (t) =
   t.equal(rest, undefined, 'nothing else has it');
   t.same(await keys('text=.&in=values&ignore_case'), ['a/b'], 'a dot is a dot');
   const bad = { method: 'GET', status: 400, code: 'KVD_BAD_REQUEST' };
-  await refuses(t, send, { ...bad, path: '/v1/search', message: /no text/ });
+  await refuses(t, send, { ...bad, path: '/v1/search', message: /text parameter is missing/ });
   await refuses(t, send, { ...bad, path: '/v1/search?text=+&words', message: /1 to 16 words/ });
   await refuses(t, send, { ...bad, path: '/v1/search?text=a&in=all', message: /^in: must be/ });
   await refuses(t, send, { ...bad, path: '/v1/search?text=%ff&ignore_case', message: /UTF-8/ });

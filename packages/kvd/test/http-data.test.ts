@@ -16,7 +16,7 @@ test('past revisions can be read until they are compacted', async (t) => {
   t.equal((await send('GET', '/v1/kv/a?revision=3')).body.toString(), '2');
   t.match((await send('GET', '/v1/kv/b?revision=1')).json(), {
     code: 'KVD_NOT_FOUND',
-    message: /was no such key/,
+    message: /key not found at that revision/,
   });
   const past = await send('GET', '/v1/kv?revision=3');
   t.equal(past.headers['kvd-revision'], '3');
@@ -85,15 +85,25 @@ test('a put can require that the key is absent, or that its revision is unchange
   const send = await serve(t);
   t.same((await send('PUT', '/v1/kv/a?if_absent', '1')).json(), { revision: 1 });
   const refused = { method: 'PUT', status: 409, code: 'KVD_CONDITION_FALSE' };
-  await refuses(t, send, { path: '/v1/kv/a?if_absent', body: 'x', ...refused, message: /the key exists/ });
+  await refuses(t, send, {
+    path: '/v1/kv/a?if_absent',
+    body: 'x',
+    ...refused,
+    message: /the key already exists/,
+  });
   await refuses(t, send, {
     path: '/v1/kv/a?if_revision=0',
     body: 'x',
     ...refused,
-    message: /the key exists/,
+    message: /the key already exists/,
   });
   t.same((await send('PUT', '/v1/kv/a?if_revision=1', '2')).json(), { revision: 2 });
-  await refuses(t, send, { path: '/v1/kv/a?if_revision=1', body: 'x', ...refused, message: /by revision 1/ });
+  await refuses(t, send, {
+    path: '/v1/kv/a?if_revision=1',
+    body: 'x',
+    ...refused,
+    message: /mod revision of the key is not 1/,
+  });
   t.equal((await send('GET', '/v1/kv/a')).body.toString(), '2');
   await refuses(t, send, { ...refused, method: 'DELETE', path: '/v1/kv/a?if_revision=1' });
   t.same((await send('DELETE', '/v1/kv/a?if_revision=2')).json(), { revision: 3, deleted: 1 });
@@ -106,14 +116,14 @@ test('a put can require that the key is absent, or that its revision is unchange
     'the same request: the same answer',
   );
   const bad = { method: 'PUT', status: 400, code: 'KVD_BAD_REQUEST', body: 'x' };
-  await refuses(t, send, { ...bad, path: '/v1/kv/a?if_absent&if_revision=1', message: /exclude each other/ });
+  await refuses(t, send, { ...bad, path: '/v1/kv/a?if_absent&if_revision=1', message: /mutually exclusive/ });
   await refuses(t, send, {
     ...bad,
     path: '/v1/kv/a?if_revision=-1',
     message: /if_revision must be an integer from 0/,
   });
   await refuses(t, send, { ...bad, path: '/v1/kv/a?if_absent=perhaps', message: /true or false/ });
-  await refuses(t, send, { ...bad, path: '/v1/kv/a?lease=x', message: /"x" is not the number of a lease/ });
+  await refuses(t, send, { ...bad, path: '/v1/kv/a?lease=x', message: /"x" is not a valid lease id/ });
   const { body: _, ...bare } = bad;
   await refuses(t, send, { ...bare, method: 'DELETE', path: '/v1/kv/a?if_absent', message: /unknown query/ });
 });
@@ -215,7 +225,7 @@ test('a lease can be granted, renewed, shown, listed and revoked, and revoking i
     ...bad,
     method: 'GET',
     path: '/v1/leases/0',
-    message: /not the number of a lease/,
+    message: /not a valid lease id/,
   });
   await refuses(t, send, { ...bad, method: 'GET', path: '/v1/leases?prefix=a', message: /unknown query/ });
   const other405 = { status: 405, code: 'KVD_METHOD_NOT_ALLOWED' };
@@ -232,7 +242,7 @@ test('a client may choose the id of its lease, and compare all keys of a prefix'
     path: '/v1/leases',
     status: 400,
     code: 'KVD_BAD_REQUEST',
-    message: /^lease: must be a number/,
+    message: /^lease: must be an integer/,
   };
   await refuses(t, send, { path: '/v1/leases', body: grant, status: 409, code: 'KVD_LEASE_EXISTS' });
   await refuses(t, send, { ...bad, body: { ...grant, lease: '9007199254740992' } });
@@ -300,7 +310,11 @@ test('the history records each change with its principal and reason', async (t) 
   t.same(await revisions('?reverse&from_revision=2&to_revision=3'), [3, 2]);
   t.same(linesOf(await send('GET', '/v1/history?reverse')), all.toReversed());
   const bad = { method: 'GET', status: 400, code: 'KVD_BAD_REQUEST' };
-  await refuses(t, send, { ...bad, path: '/v1/history?key=a&prefix=a', message: /key goes with none/ });
+  await refuses(t, send, {
+    ...bad,
+    path: '/v1/history?key=a&prefix=a',
+    message: /key cannot be combined with/,
+  });
   await refuses(t, send, { ...bad, path: '/v1/history?key=', message: /the key is empty/ });
   await refuses(t, send, { ...bad, path: '/v1/history?from_revision=0', message: /from 1 to/ });
   await refuses(t, send, { ...bad, path: '/v1/history?since=1', message: /unknown query/ });
@@ -316,7 +330,7 @@ test('the history records each change with its principal and reason', async (t) 
   await refuses(t, send, {
     ...put,
     headers: { 'Kvd-Principal': 'p'.repeat(257) },
-    message: /Kvd-Principal has at most/,
+    message: /Kvd-Principal must have at most/,
   });
   await refuses(t, send, {
     ...put,

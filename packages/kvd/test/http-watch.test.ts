@@ -158,7 +158,7 @@ test('events, progress notifications and the end of a watch have the exact expec
       `id: 7\ndata: {"type":"put","key":"a",${entryText}:7,"version":2}`,
       `data: {"type":"put","key":"b",${entryText}:8,"version":2}`,
       `data: {"type":"delete","keyBase64":"/w==","modRevision":8,"previous":{"key":"a",${entryText}:7,"version":2}}`,
-      ': everything up to revision 7 was sent, and more waits for the client to read\nid: 7',
+      ': everything up to revision 7 was sent, and more is pending until the client has read it\nid: 7',
       `id: 8\ndata: {"type":"put","key":"c",${entryText}:8,"version":2}`,
       ': everything up to revision 9 was sent\nid: 9',
       'event: ended\ndata: {"code":"KVD_COMPACTED","message":"restart at 20","resumeRevision":20}',
@@ -241,7 +241,7 @@ test('a client that disconnects has its watch removed, which frees capacity for 
   const streams = [await open(t, port, '/v1/watch'), await open(t, port, '/v1/watch')];
   const reply = await call(port, 'GET', '/v1/watch');
   t.equal(reply.status, 429);
-  t.match(reply.json(), { code: 'KVD_OVERLOADED', message: 'more than 2 watches over HTTP at once' });
+  t.match(reply.json(), { code: 'KVD_OVERLOADED', message: 'too many concurrent HTTP watches (limit: 2)' });
   streams[0]?.close();
   await until('it is forgotten', () => gone.length === 1);
   t.equal(gone[0], watching[0]?.sink);

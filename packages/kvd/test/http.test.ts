@@ -43,7 +43,7 @@ test('a key is put, read with its revisions, put again and deleted', async (t) =
   t.strictSame((await call(port, 'DELETE', '/v1/kv/a')).json(), { revision: 3, deleted: 0 });
   const absent = await call(port, 'GET', '/v1/kv/a');
   t.equal(absent.status, 404);
-  t.strictSame(absent.json(), { code: 'KVD_NOT_FOUND', message: 'there is no such key' });
+  t.strictSame(absent.json(), { code: 'KVD_NOT_FOUND', message: 'key not found' });
 });
 
 test('a key in a path may contain any bytes: + is a plus sign, and the path is not normalized', async (t) => {
@@ -116,11 +116,17 @@ test('unknown parameters, headers and paths are rejected before they reach the r
       '/v1/kv/a?consistancy=stale',
       {},
       400,
-      /unknown query parameter "consistancy"; known here: consistency, revision/,
+      /unknown query parameter "consistancy"; expected one of: consistency, revision/,
     ],
     ['GET', '/v1/kv/a?consistency=stale&consistency=stale', {}, 400, /given twice/],
     ['GET', '/v1/kv/a?revision=0', {}, 400, /revision must be an integer from 1 to/],
-    ['PUT', '/v1/kv/a?consistency=stale', {}, 400, /known here: lease, keep_lease, if_absent, if_revision/],
+    [
+      'PUT',
+      '/v1/kv/a?consistency=stale',
+      {},
+      400,
+      /expected one of: lease, keep_lease, if_absent, if_revision/,
+    ],
     ['DELETE', '/v1/kv/a?x', {}, 400, /unknown query parameter "x"/],
     ['GET', '/v1/kv?limit=0', {}, 400, /limit must be an integer from 1 to/],
     ['GET', '/v1/kv?limit=-1', {}, 400, /limit must be/],
@@ -139,7 +145,7 @@ test('unknown parameters, headers and paths are rejected before they reach the r
     ['PUT', '/v1/kv/a', { 'Kvd-Timeout-Ms': 'soon' }, 400, /not "soon"/],
     ['PUT', '/v1/kv/a', { 'Idempotency-Key': 'k'.repeat(257) }, 400, /1 to 256 bytes, not 257/],
     ['PUT', '/v1/kv/a', { 'Idempotency-Key': '' }, 400, /1 to 256 bytes, not 0/],
-    ['PUT', `/v1/kv/${'k'.repeat(4_097)}`, {}, 413, /4097 bytes; at most 4096/],
+    ['PUT', `/v1/kv/${'k'.repeat(4_097)}`, {}, 413, /4097 bytes; the limit is 4096/],
     ['POST', '/v1/kv/a', {}, 405, /POST is not allowed here/],
     ['PUT', '/v1/kv', {}, 405, /allowed: GET, HEAD, DELETE; PUT \/v1\/kv\/KEY stores a value/],
     ['POST', '/v1/journals', {}, 405, /POST \/v1\/journals\/NAME adds an entry/],
@@ -503,7 +509,7 @@ test('scans above the concurrency limit are queued, with a timeout', async (t) =
   for (const refused of await Promise.all(
     more.map(([method, path, body]) => call(port, method, path, body)),
   )) {
-    t.match(refused.json(), { code: 'KVD_OVERLOADED', message: /more than 10 scans/ });
+    t.match(refused.json(), { code: 'KVD_OVERLOADED', message: /too many concurrent scans .*\(limit: 10\)/ });
     t.equal(refused.status, 429);
   }
   t.equal(replica.requests.length, 10, 'it was not asked for');

@@ -16,9 +16,9 @@ test('a member is insecure if it accepts connections without TLS, or cannot be p
   }
   const members = [...ports, 1].map((port, index) => ({ id: index + 1, address: `127.0.0.1:${port}` }));
   t.match(await insecureMembers(members, () => false), [
-    /^replica 2 .* takes connections without TLS$/,
-    /^replica 3 .* takes connections without TLS$/,
-    /^replica 4 .* does not answer/,
+    /^replica 2 .* accepts connections without TLS$/,
+    /^replica 3 .* accepts connections without TLS$/,
+    /^replica 4 .* is not responding/,
   ]);
   t.same(await insecureMembers(members), [], 'on one machine there are no strangers on the way');
 });

@@ -44,10 +44,10 @@ test('a joining replica polls until another replica returns the members, and log
   });
   const asked: Record<string, RegExp> = {
     [await saying(t, { code: 'KVD_UNAVAILABLE' }, 503)]: /status 503/,
-    [await saying(t, { hello: 'world' })]: /is not kvd/,
-    [await saying(t, { clusterId: 'C', members: [MEMBER] })]: /is not kvd/,
+    [await saying(t, { hello: 'world' })]: /is not a kvd replica/,
+    [await saying(t, { clusterId: 'C', members: [MEMBER] })]: /is not a kvd replica/,
     [await saying(t, 'x'.repeat(1_100_000))]: /more than 1048576 bytes/,
-    [late]: /knows no cluster yet/,
+    [late]: /does not belong to a cluster yet/,
   };
   // Allocated last, because the free port might otherwise be assigned to one of the servers above.
   const [nobody = 0] = await freePorts(1);
@@ -199,7 +199,9 @@ test('a data directory keeps its role and its cluster', async (t) => {
   ]);
   t.match(
     lines.find((line) => line.includes('address-kept')),
-    new RegExp(`others go on looking for it at 127.0.0.1:${third}: .* give --advertise 127.0.0.1:${inner}`),
+    new RegExp(
+      `peers and clients still connect to it at 127.0.0.1:${third}: .* specify --advertise 127.0.0.1:${inner}`,
+    ),
   );
   t.match(
     lines.find((line) => line.includes('option-ignored')),
@@ -213,7 +215,8 @@ test('a data directory keeps its role and its cluster', async (t) => {
   t.equal(await waits.stop(), 0);
   await t.rejects(start(t, '--id', '4', ...data('4')), {
     exitCode: 2,
-    message: /the address of replica 4 is not known, because no known configuration has it: give --advertise/,
+    message:
+      /the address of replica 4 is not known, because no known configuration contains it: specify --advertise/,
   });
   await t.rejects(start(t, ...joins, '--join', `127.0.0.1:${first}`), {
     exitCode: 3,

@@ -39,7 +39,7 @@ test('a warning is logged repeatedly while file descriptors are nearly exhausted
   t.same(warnings, []);
   open = 960;
   clock.pass(60_000);
-  t.match(warnings, [{ reason: /^960 of 1000 open files are in use/ }, {}]);
+  t.match(warnings, [{ reason: /^960 of 1000 file descriptors are in use/ }, {}]);
   watch.cancel();
   clock.pass(60_000);
   t.equal(warnings.length, 2);

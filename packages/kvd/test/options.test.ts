@@ -287,7 +287,7 @@ test('the list of founding members is parsed strictly', async (t) => {
     ['1=a:1/witness', /no voter would be left that holds the data/],
     ['1=a:1,2=b:2/witness,3=c:3/witness', /2 witnesses would be a quorum by themselves/],
     ['1=a:1,2147483648=b:1', /positive number/],
-    [Array.from({ length: 65 }, (_, i) => `${i + 1}=h:${i + 1}`).join(','), /65 members; at most 64/],
+    [Array.from({ length: 65 }, (_, i) => `${i + 1}=h:${i + 1}`).join(','), /65 members; the limit is 64/],
   ];
   for (const [list, why] of refused) t.match(await refusal(t, peers(list)), why, list);
 });
@@ -317,10 +317,10 @@ test('a joining replica needs a reachable address, and rejects founding options'
       joins('--listen', '0.0.0.0:4'),
       /--listen 0\.0\.0\.0:4 is an address to bind, and not one that peers can reach/,
     ],
-    [joins('--listen', '[::]:4'), /give --advertise too/],
+    [joins('--listen', '[::]:4'), /specify --advertise too/],
     [joins('--listen', 'd:4', '--peers', PEERS), /only one of them can be given/],
-    [joins('--listen', 'd:4', '--accept-quorum', '2'), /counts only when a cluster is founded/],
-    [['--id', '4', '--data', 'd', '--join', 'd:4', '--listen', 'd:4'], /names only this replica itself/],
+    [joins('--listen', 'd:4', '--accept-quorum', '2'), /takes effect only when a cluster is founded/],
+    [['--id', '4', '--data', 'd', '--join', 'd:4', '--listen', 'd:4'], /lists only this replica itself/],
     [
       ['--id', '4', '--data', 'd', '--join', 'd', '--listen', 'd:4'],
       /"d" is not HOST:PORT: the port is missing/,
@@ -339,13 +339,13 @@ test('an address that no client can connect to is refused, with the reason', asy
     [['--id', '1', '--data', 'd', '--peers', '1=a:7,2=10.0.0.300:7'], /"10\.0\.0\.300" is not/],
     [
       ['--id', '1', '--data', 'd', '--peers', '1=[fe80::1%eth0]:7'],
-      /%eth0 means something on one machine only/,
+      /%eth0 is a zone id, which is valid on one machine only/,
     ],
     [[...REQUIRED, '--advertise', 'a..b:7'], /"a\.\.b" is not a host name/],
     [[...REQUIRED, '--dial', '2=kvd.0x2:7'], /ends in a number/],
     [[...joining, 'kvd.1:7', '--listen', 'a:7'], /--join must be .*ends in a number/],
-    [[...joining, 'a:7', '--listen', '[fe80::1%eth0]:7'], /give --advertise too/],
-    [[...joining, 'a:7', '--listen', '[::0]:7'], /give --advertise too/],
+    [[...joining, 'a:7', '--listen', '[fe80::1%eth0]:7'], /specify --advertise too/],
+    [[...joining, 'a:7', '--listen', '[::0]:7'], /specify --advertise too/],
   ];
   for (const [argv, why] of refused) t.match(await refusal(t, argv), why);
   t.match((await parse([...REQUIRED, '--listen', '[fe80::1%eth0]:7'])).listen, { host: 'fe80::1%eth0' });
@@ -435,10 +435,10 @@ test('errors state the allowed values and the source of the invalid one', async 
     [
       [...REQUIRED, '--chaos-roles', 'leader'],
       {},
-      /a list of acceptor, learner, proposer: there is no role "leader"/,
+      /a list of acceptor, learner, proposer: unknown role "leader"/,
     ],
     [[...REQUIRED, '--chaos-roles', 'learner,learner'], {}, /a role is listed twice/],
-    [[...REQUIRED, '--log-level', 'loud'], {}, /one of trace, .*: there is no level "loud"/],
+    [[...REQUIRED, '--log-level', 'loud'], {}, /one of trace, .*: unknown log level "loud"/],
     [[...REQUIRED, '--data', ' '], {}, /--data is given 2 times/],
     [
       ['--id', '1', '--peers', PEERS, '--data', ' '],
@@ -466,7 +466,7 @@ test('errors state the allowed values and the source of the invalid one', async 
       /--witness: the entry of replica 1 in --peers does not end in \/witness/,
     ],
     [[...REQUIRED, '--witness', 'perhaps'], {}, /--witness must be true or false: not "perhaps"/],
-    [[...REQUIRED, '--dial', '2=h:9/witness'], {}, /only --peers says who is a witness/],
+    [[...REQUIRED, '--dial', '2=h:9/witness'], {}, /\/witness is allowed only in --peers/],
     [[...REQUIRED, '--readmit', 'never'], {}, /--readmit must be auto or manual: "never" is neither/],
     [[...REQUIRED, '--accept-quorum', '0'], {}, /--accept-quorum must be an integer from 1 to 64: not 0/],
     [
@@ -511,7 +511,7 @@ test('-f injects acceptor failures, at a default rate of 0.25', async (t) => {
   t.strictSame(await failing('-f'), [0.25, 'acceptor']);
   t.strictSame(await failing('-f', '0.05'), [0.05, 'acceptor']);
   t.match(await refusal(t, [...REQUIRED, '-f', '2']), /--chaos-fail-rate must be a number from 0 to 1/);
-  t.match(await refusal(t, [...REQUIRED, '-f', '--chaos-fail-rate', '0.1']), /give one of them/);
+  t.match(await refusal(t, [...REQUIRED, '-f', '--chaos-fail-rate', '0.1']), /specify only one of them/);
 });
 
 test('--help shows every option, --version the version', async (t) => {

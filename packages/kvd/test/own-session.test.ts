@@ -96,7 +96,7 @@ test('without a leader nothing is applied, and each request waits only for its o
   t.match(await put(1), {
     code: 'KVD_UNAVAILABLE',
     outcome: 'not-done',
-    message: /no leader took the request/,
+    message: /no leader accepted the request/,
   });
   clock.nowMs += 1_000;
   await open(7);

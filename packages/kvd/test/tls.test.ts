@@ -71,9 +71,9 @@ test('unusable TLS files abort startup, and the error names the option', (t) => 
   const none = path.join(path.dirname(ca), 'none');
   const cases: readonly (readonly [TlsPaths, string])[] = [
     [{ ca: none, ...one }, `--tls-ca: cannot read ${none}: no such file or directory`],
-    [{ ca: one.key, ...one }, `--tls-ca: ${one.key} holds no certificate in PEM`],
-    [{ ca, cert: one.key, key: one.key }, `--tls-cert: ${one.key} holds no certificate in PEM`],
-    [{ ca, cert: one.cert, key: ca }, `--tls-key: ${ca} holds no private key in PEM without a password`],
+    [{ ca: one.key, ...one }, `--tls-ca: ${one.key} contains no certificate in PEM format`],
+    [{ ca, cert: one.key, key: one.key }, `--tls-cert: ${one.key} contains no certificate in PEM format`],
+    [{ ca, cert: one.cert, key: ca }, `--tls-key: ${ca} contains no unencrypted private key in PEM format`],
     [
       { ca, cert: one.cert, key: two.key },
       `--tls-key: ${two.key} is not the key of the certificate in ${one.cert}`,
@@ -115,7 +115,10 @@ test('changed TLS files are reloaded if valid, and the old ones stay in use othe
   t.match(first, { mode: 'accept', clients: 'optional', problem: '' });
 
   const broken = await next(() => writeFileSync(paths.cert, 'half of'));
-  t.match(broken, { event: 'tls-files-refused', reason: `--tls-cert: ${paths.cert} holds no certificate` });
+  t.match(broken, {
+    event: 'tls-files-refused',
+    reason: `--tls-cert: ${paths.cert} contains no certificate`,
+  });
   t.match(certificates.report(), {
     certExpires: first.certExpires,
     problem: /^the new files are not used: /,

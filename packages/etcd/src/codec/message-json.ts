@@ -56,7 +56,7 @@ function valueToJson({ kind, names, of }: NamedField, value: unknown): unknown {
 export function fromJson(type: AnyMessage, json: unknown, depth = 0): Values {
   checkDepth(depth);
   if (typeof json !== 'object' || json === null || Array.isArray(json))
-    throw new ProtoError('an object is expected');
+    throw new ProtoError('expected an object');
   const values = type.defaults() as Record<string, unknown>;
   for (const [name, value] of Object.entries(json)) {
     const field = type.fields.find((each) => each.name === name || camelCase(each.name) === name);
@@ -64,7 +64,7 @@ export function fromJson(type: AnyMessage, json: unknown, depth = 0): Values {
     if (!field.repeated && field.kind !== 'packed') values[field.name] = valueFromJson(field, value, depth);
     else if (Array.isArray(value))
       values[field.name] = value.map((each) => valueFromJson(field, each, depth));
-    else throw new ProtoError(`${name} is a list`);
+    else throw new ProtoError(`${name} must be a list`);
   }
   return values;
 }
@@ -76,9 +76,9 @@ function camelCase(name: string): string {
 function valueFromJson({ name, kind, names, of }: NamedField, value: unknown, depth: number): unknown {
   switch (kind) {
     case 'bytes':
-      return bytesOf(value) ?? refuse(name, 'text in base64');
+      return bytesOf(value) ?? refuse(name, 'a base64 string');
     case 'string':
-      return typeof value === 'string' ? value : refuse(name, 'text');
+      return typeof value === 'string' ? value : refuse(name, 'a string');
     case 'bool':
       return typeof value === 'boolean' ? value : refuse(name, 'true or false');
     case 'number': {
@@ -112,7 +112,7 @@ function bytesOf(value: unknown): Buffer | null {
 
 function int64Of(name: string, value: unknown): Int64 {
   const text = typeof value === 'number' || typeof value === 'bigint' ? String(value) : value;
-  if (typeof text !== 'string' || !INT64.test(text)) return refuse(name, 'a whole number');
+  if (typeof text !== 'string' || !INT64.test(text)) return refuse(name, 'an integer');
   const number = Number(text);
   return Number.isSafeInteger(number) ? number : BigInt(text);
 }

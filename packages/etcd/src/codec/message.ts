@@ -148,7 +148,7 @@ export class Message<Read, Written> {
         reader.skip(wire);
         continue;
       }
-      if (wire !== WIRES[known.kind]) throw new ProtoError(`${known.name} is of another type`);
+      if (wire !== WIRES[known.kind]) throw new ProtoError(`${known.name} has the wrong wire type`);
       const value = readValue(reader, known, depth);
       if (!known.repeated) values[known.name] = value;
       else if (values[known.name] === NONE) values[known.name] = [value];

@@ -92,7 +92,7 @@ export class ProtoReader {
   #longInt64(): number | bigint {
     let value = 0n;
     for (let shift = 0n; shift < 70n; shift += 7n) {
-      if (this.#at >= this.#end) throw new ProtoError('a number has no end');
+      if (this.#at >= this.#end) throw new ProtoError('truncated varint');
       const byte = this.#bytes[this.#at++] as number;
       value |= BigInt(byte & 0x7f) << shift;
       if (byte >= 0x80) continue;
@@ -100,6 +100,6 @@ export class ProtoReader {
       const small = Number(signed);
       return Number.isSafeInteger(small) ? small : signed;
     }
-    throw new ProtoError('a number has more than 64 bits');
+    throw new ProtoError('varint exceeds 64 bits');
   }
 }

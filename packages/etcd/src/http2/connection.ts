@@ -269,13 +269,13 @@ export class Http2Connection implements StreamTransport {
   }
 
   #onHeaders(id: number, isLast: boolean, headers: HeaderFields): void {
-    if (id % 2 === 0) throw new Http2Error(ERROR.protocol, 'a stream of a client has an odd number');
+    if (id % 2 === 0) throw new Http2Error(ERROR.protocol, 'client stream ids must be odd');
     const known = this.#streams.get(id);
     if (known !== undefined) return this.#onTrailers(known, isLast, headers);
     if (id <= this.#past.last) {
       if (this.#past.isGivenUp(id, isLast)) return;
-      if (this.#past.isSkipped(id)) throw new Http2Error(ERROR.protocol, 'streams begin in their order');
-      throw new Http2Error(ERROR.streamClosed, 'headers of a stream that is over');
+      if (this.#past.isSkipped(id)) throw new Http2Error(ERROR.protocol, 'stream ids must increase');
+      throw new Http2Error(ERROR.streamClosed, 'HEADERS frame on a closed stream');
     }
     // A client that gets GOAWAY sends its latest requests again elsewhere (RFC 9113, 6.8).
     if (this.#isClosing) return;
@@ -304,7 +304,7 @@ export class Http2Connection implements StreamTransport {
 
   /** Ends the request. This server needs nothing from trailers. */
   #onTrailers(stream: Stream, isLast: boolean, headers: HeaderFields): void {
-    if (stream.isRemoteEnded) throw new Http2Error(ERROR.streamClosed, 'headers after the end of a stream');
+    if (stream.isRemoteEnded) throw new Http2Error(ERROR.streamClosed, 'HEADERS frame after END_STREAM');
     if (isLast && headers.areTrailers) this.#endRemote(stream);
     else this.#fail(stream, ERROR.protocol, isLast);
   }
@@ -319,7 +319,7 @@ export class Http2Connection implements StreamTransport {
       if (!mayCome) this.write(numberFrame(FRAME.reset, id, ERROR.streamClosed));
       return;
     }
-    if (stream.isRemoteEnded) throw new Http2Error(ERROR.streamClosed, 'data after the end of a stream');
+    if (stream.isRemoteEnded) throw new Http2Error(ERROR.streamClosed, 'DATA frame after END_STREAM');
     this.#inflow.receive(stream, content.length);
     const bytes = withoutPadding(flags, content);
     if (stream.owedBytes !== null) stream.owedBytes -= bytes.length;
@@ -334,7 +334,7 @@ export class Http2Connection implements StreamTransport {
    */
   #checkBegun(id: number): void {
     if (id % 2 === 0 || (id > this.#past.last && !this.#isClosing))
-      throw new Http2Error(ERROR.protocol, 'a frame of a stream that has not begun');
+      throw new Http2Error(ERROR.protocol, 'frame on an idle stream');
   }
 
   #hold(stream: Stream, bytes: number, isLast: boolean): void {
@@ -383,12 +383,13 @@ export class Http2Connection implements StreamTransport {
     if (window === this.#streamWindow) return;
     this.#resizes += 1;
     if (this.#resizes > RESIZES_MAX)
-      throw new Http2Error(ERROR.enhanceYourCalm, 'the window changes too often');
+      throw new Http2Error(ERROR.enhanceYourCalm, 'too many changes of the initial window size');
     const more = window - this.#streamWindow;
     this.#streamWindow = window;
     for (const stream of this.#streams.values()) {
       stream.window += more;
-      if (stream.window > WINDOW_MAX) throw new Http2Error(ERROR.flowControl, 'a window is too large');
+      if (stream.window > WINDOW_MAX)
+        throw new Http2Error(ERROR.flowControl, 'stream flow-control window overflow');
       stream.flush();
     }
     this.#calls.goOn();
@@ -397,10 +398,11 @@ export class Http2Connection implements StreamTransport {
   #onWindow(id: number, more: number): void {
     const stream = this.#streams.get(id);
     if (id !== 0 && stream === undefined) return this.#checkBegun(id);
-    if (more === 0) throw new Http2Error(ERROR.protocol, 'a window grows by nothing');
+    if (more === 0) throw new Http2Error(ERROR.protocol, 'WINDOW_UPDATE with an increment of 0');
     if (stream === undefined) {
       this.#sendWindow += more;
-      if (this.#sendWindow > WINDOW_MAX) throw new Http2Error(ERROR.flowControl, 'the window is too large');
+      if (this.#sendWindow > WINDOW_MAX)
+        throw new Http2Error(ERROR.flowControl, 'flow-control window overflow');
       this.#flushStreams();
       return;
     }

@@ -53,13 +53,14 @@ export class FrameReader {
     if (!this.#hasPreface) {
       if (all.length < PREFACE.length) return 0;
       if (!all.subarray(0, PREFACE.length).equals(PREFACE))
-        throw new Http2Error(ERROR.protocol, 'no preface');
+        throw new Http2Error(ERROR.protocol, 'invalid connection preface');
       this.#hasPreface = true;
       at = PREFACE.length;
     }
     while (all.length - at >= FRAME_HEADER_BYTES) {
       const length = all.readUIntBE(at, 3);
-      if (length > FRAME_BYTES_MAX) throw new Http2Error(ERROR.frameSize, 'a frame is too long');
+      if (length > FRAME_BYTES_MAX)
+        throw new Http2Error(ERROR.frameSize, 'frame exceeds the maximum frame size');
       const start = at + FRAME_HEADER_BYTES;
       if (start + length > all.length) break;
       const stream = all.readUInt32BE(at + 5) & WINDOW_MAX;
@@ -72,7 +73,7 @@ export class FrameReader {
 
   #onFrame(type: number, flags: number, stream: number, content: Buffer): void {
     if (this.#open !== null && (type !== FRAME.continuation || stream !== this.#open.stream))
-      throw new Http2Error(ERROR.protocol, 'the headers of a stream are interrupted');
+      throw new Http2Error(ERROR.protocol, 'expected a CONTINUATION frame');
     checkFrame(type, flags, stream, content);
     if (type === FRAME.headers) this.#onHeaders(flags, stream, content);
     else if (type === FRAME.continuation) this.#onContinuation(flags, content);
@@ -89,12 +90,12 @@ export class FrameReader {
 
   #onContinuation(flags: number, content: Buffer): void {
     const open = this.#open;
-    if (open === null) throw new Http2Error(ERROR.protocol, 'headers go on that did not begin');
+    if (open === null) throw new Http2Error(ERROR.protocol, 'CONTINUATION frame without HEADERS');
     open.parts.push(Buffer.from(content));
     // Count the frame header too. Otherwise a client could send empty frames forever.
     open.bytes += content.length + FRAME_HEADER_BYTES;
     if (open.bytes > HEADER_BYTES_MAX)
-      throw new Http2Error(ERROR.enhanceYourCalm, 'the headers are too long');
+      throw new Http2Error(ERROR.enhanceYourCalm, 'header block is too large');
     if ((flags & FLAG.endHeaders) === 0) return;
     this.#open = null;
     this.#handler.onHeaders(open.stream, open.isLast, Buffer.concat(open.parts));

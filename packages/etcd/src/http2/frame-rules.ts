@@ -23,12 +23,12 @@ const SIZES: ReadonlyMap<number, number> = new Map([
 export function checkFrame(type: number, flags: number, stream: number, content: Buffer): void {
   // Unknown frame types are ignored.
   if (type > FRAME.continuation) return;
-  if (type === FRAME.push) throw new Http2Error(ERROR.protocol, 'clients push nothing');
+  if (type === FRAME.push) throw new Http2Error(ERROR.protocol, 'PUSH_PROMISE frame from a client');
   if ((stream === 0) !== CONNECTION_FRAMES.has(type) && !CONNECTION_OR_STREAM_FRAMES.has(type))
-    throw new Http2Error(ERROR.protocol, `a frame of type ${type} is not for stream ${stream}`);
+    throw new Http2Error(ERROR.protocol, `a frame of type ${type} is not allowed on stream ${stream}`);
   const isAck = type === FRAME.settings && (flags & FLAG.ack) !== 0;
   if (content.length !== (isAck ? 0 : (SIZES.get(type) ?? content.length)))
-    throw new Http2Error(ERROR.frameSize, `a frame of type ${type} has a wrong length`);
+    throw new Http2Error(ERROR.frameSize, `a frame of type ${type} has an invalid length`);
   if (type === FRAME.priority) checkPriority(stream, content);
 }
 
@@ -36,7 +36,8 @@ export function checkFrame(type: number, flags: number, stream: number, content:
 export function headersIn(flags: number, stream: number, content: Buffer): Buffer {
   const whole = withoutPadding(flags, content);
   if ((flags & FLAG.priority) === 0) return whole;
-  if (whole.length < PRIORITY_BYTES) throw new Http2Error(ERROR.frameSize, 'a priority has 5 bytes');
+  if (whole.length < PRIORITY_BYTES)
+    throw new Http2Error(ERROR.frameSize, 'priority fields must have 5 bytes');
   checkPriority(stream, whole);
   return whole.subarray(PRIORITY_BYTES);
 }
@@ -57,16 +58,18 @@ export function withoutPadding(flags: number, content: Buffer): Buffer {
 
 /** Returns each setting with its value. @throws Http2Error */
 export function settingsIn(content: Buffer): readonly (readonly [number, number])[] {
-  if (content.length % 6 !== 0) throw new Http2Error(ERROR.frameSize, 'settings have 6 bytes each');
+  if (content.length % 6 !== 0)
+    throw new Http2Error(ERROR.frameSize, 'SETTINGS length must be a multiple of 6');
   const settings: (readonly [number, number])[] = [];
   for (let at = 0; at < content.length; at += 6) {
     const setting = content.readUInt16BE(at);
     const value = content.readUInt32BE(at + 2);
-    if (setting === SETTING.push && value > 1) throw new Http2Error(ERROR.protocol, 'pushes are on or off');
+    if (setting === SETTING.push && value > 1)
+      throw new Http2Error(ERROR.protocol, 'SETTINGS_ENABLE_PUSH must be 0 or 1');
     if (setting === SETTING.initialWindow && value > WINDOW_MAX)
-      throw new Http2Error(ERROR.flowControl, 'the window is too large');
+      throw new Http2Error(ERROR.flowControl, 'flow-control window overflow');
     if (setting === SETTING.maxFrame && (value < FRAME_BYTES_MAX || value > FRAME_BYTES_LIMIT))
-      throw new Http2Error(ERROR.protocol, 'frames cannot be so long');
+      throw new Http2Error(ERROR.protocol, 'SETTINGS_MAX_FRAME_SIZE is out of range');
     settings.push([setting, value]);
   }
   return settings;

@@ -57,7 +57,7 @@ export class HpackReader {
         changesTable = true;
         headers.add(entry[0], entry[1]);
       } else if (first >= 0x20) {
-        if (!isFirst) refuse('the table changes its size in the middle of a block');
+        if (!isFirst) refuse('dynamic table size update in the middle of a header block');
         this.#resize(this.#integer(5));
         changesTable = true;
         continue;
@@ -67,7 +67,7 @@ export class HpackReader {
       }
       isFirst = false;
       if (headers.bytes > HEADER_BYTES_MAX)
-        throw new Http2Error(ERROR.enhanceYourCalm, 'the headers are too long');
+        throw new Http2Error(ERROR.enhanceYourCalm, 'header block is too large');
     }
     if (changesTable || this.#cache.size >= CACHED_BLOCKS_MAX) this.#cache.clear();
     if (!changesTable && text.length <= CACHED_BLOCK_BYTES_MAX) this.#cache.set(text, headers);
@@ -83,7 +83,7 @@ export class HpackReader {
   #entryAt(index: number): Entry {
     const entry =
       index <= STATIC_TABLE.length ? STATIC_TABLE[index - 1] : this.#entries[index - STATIC_TABLE.length - 1];
-    return entry ?? refuse(`there is no header ${index}`);
+    return entry ?? refuse(`invalid header table index ${index}`);
   }
 
   #add(entry: Entry): void {
@@ -93,7 +93,7 @@ export class HpackReader {
   }
 
   #resize(bytes: number): void {
-    if (bytes > TABLE_BYTES_MAX) refuse('the table of headers is too large');
+    if (bytes > TABLE_BYTES_MAX) refuse('dynamic table size exceeds the limit');
     this.#bytesMax = bytes;
     this.#evict();
   }
@@ -115,12 +115,12 @@ export class HpackReader {
       value += (byte & 0x7f) * scale;
       if (byte < 0x80) return value;
     }
-    return refuse('a number is too large');
+    return refuse('integer overflow in a header block');
   }
 
   #byte(): number {
     const byte = this.#block[this.#at];
-    if (byte === undefined) return refuse('the headers end too early');
+    if (byte === undefined) return refuse('truncated header block');
     this.#at += 1;
     return byte;
   }
@@ -129,7 +129,7 @@ export class HpackReader {
     const isCoded = (this.#block[this.#at] ?? 0) >= 0x80;
     const length = this.#integer(7);
     const start = this.#at;
-    if (length > this.#block.length - start) refuse('the headers end too early');
+    if (length > this.#block.length - start) refuse('truncated header block');
     this.#at += length;
     return isCoded
       ? decodeHuffman(this.#block, start, this.#at)
@@ -163,7 +163,7 @@ function decodeHuffman(block: Buffer, start: number, end: number): string {
     for (let bit = 7; bit >= 0; bit -= 1) {
       code = code * 2 + ((byte >> bit) & 1);
       length += 1;
-      if (length > LONGEST_CODE) refuse('a text has a wrong code');
+      if (length > LONGEST_CODE) refuse('invalid Huffman code');
       const place = code - (FIRST_CODES[length] ?? 0);
       const offset = OFFSETS[length] ?? 0;
       if (place < 0 || offset + place >= (OFFSETS[length + 1] ?? BYTES.length)) continue;
@@ -173,7 +173,7 @@ function decodeHuffman(block: Buffer, start: number, end: number): string {
     }
   }
   // What is left is padding: less than a byte, all ones.
-  if (length > 7 || code !== 2 ** length - 1) refuse('a text ends in the middle of a code');
+  if (length > 7 || code !== 2 ** length - 1) refuse('invalid Huffman padding');
   return Buffer.from(found).toString('latin1');
 }
 

@@ -40,7 +40,8 @@ export class InboundFlowControl {
    */
   receive(stream: Stream, bytes: number): void {
     stream.room -= bytes;
-    if (stream.room < 0) throw new Http2Error(ERROR.flowControl, 'the client sent more than it may');
+    if (stream.room < 0)
+      throw new Http2Error(ERROR.flowControl, 'the client exceeded the flow-control window');
   }
 
   /**

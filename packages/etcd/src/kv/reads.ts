@@ -42,7 +42,7 @@ export function successOf<Type>(response: Response, type: Type, token: TokenId):
   const answer = response.type === 'result' ? response.result : response;
   if (answer.type === type) return answer as Success<Type>;
   if (answer.type === 'error') throw statusOf(answer, token);
-  throw new Error(`a request was answered with "${answer.type}", not "${String(type)}"`);
+  throw new Error(`unexpected response: expected "${String(type)}", got "${answer.type}"`);
 }
 
 /** Sends a read. @throws StatusError */

@@ -171,7 +171,7 @@ export class SingleRequestCall implements StreamHandler {
 
   async #answer(): Promise<void> {
     const method = this.#method;
-    if (this.#message === null) throw new StatusError(CODE.internal, 'the call has no message');
+    if (this.#message === null) throw new StatusError(CODE.internal, 'the call has no request message');
     const request = method.request.decode(this.#message);
     if (method.kind === 'server-stream') {
       const responses = method.answer(this.#caller, request)[Symbol.asyncIterator]();

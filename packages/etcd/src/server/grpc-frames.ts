@@ -44,7 +44,8 @@ export class FrameReader {
     while (all.length - at >= FRAME_HEADER_BYTES) {
       const length = all.readUInt32BE(at + 1);
       if (length > this.#bytesMax) throw status('tooLarge');
-      if (all[at] !== 0) throw new StatusError(CODE.unimplemented, 'kvd: compressed messages are not taken');
+      if (all[at] !== 0)
+        throw new StatusError(CODE.unimplemented, 'kvd: compressed messages are not supported');
       const end = at + FRAME_HEADER_BYTES + length;
       if (end > all.length) {
         this.#wantedBytes = end - at;

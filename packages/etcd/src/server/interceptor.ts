@@ -62,10 +62,10 @@ export class CallInterceptor {
       }),
     );
     return `${await this.#ports.metrics()}
-# HELP grpc_server_started_total Calls that have begun
+# HELP grpc_server_started_total RPCs started on the server
 # TYPE grpc_server_started_total counter
 ${started.join('')}
-# HELP grpc_server_handled_total Calls that have ended
+# HELP grpc_server_handled_total RPCs completed on the server
 # TYPE grpc_server_handled_total counter
 ${ended.join('')}`;
   }

@@ -112,7 +112,7 @@ export class JsonGateway {
       return;
     }
     const method = this.#methodAt(path);
-    if (request.method !== 'POST') throw new StatusError(CODE.unimplemented, `${path} takes POST only`);
+    if (request.method !== 'POST') throw new StatusError(CODE.unimplemented, `${path} accepts only POST`);
     const caller = await this.#callerOf(request, response, method.isForAll);
     const messages = method.isForAll
       ? await readMessages(request, uploads.strangers, UNAUTHENTICATED_BYTES_MAX)
@@ -132,7 +132,7 @@ export class JsonGateway {
       if (!this.#isAdmitted(request, response)) return;
       const path = pathOf(request);
       const method = this.#methodAt(path);
-      if (method.kind === 'unary') throw new StatusError(CODE.unimplemented, `${path} takes POST only`);
+      if (method.kind === 'unary') throw new StatusError(CODE.unimplemented, `${path} accepts only POST`);
       const token = TOKEN_AS_PROTOCOL.exec(request.headers['sec-websocket-protocol'] ?? '')?.[1];
       const caller = await this.#callerOf(request, socket, method.isForAll, token && `Bearer ${token}`);
       if (socket.destroyed) return;
@@ -149,7 +149,7 @@ export class JsonGateway {
   /** @throws StatusError */
   #methodAt(path: string): UnaryMethod | StreamMethod {
     const method = this.#methods.get(path.replace(OLD_PATH, '/v3/'));
-    if (method === undefined) throw new StatusError(CODE.notFound, `there is no ${path}`);
+    if (method === undefined) throw new StatusError(CODE.notFound, `no such path: ${path}`);
     return method;
   }
 

@@ -1,4 +1,4 @@
-/* A lossless JSON parser. Integers that JavaScript would round become bigints, because protobuf integers have 64 bits. */
+/** A lossless JSON parser. Integers that JavaScript would round become bigints, as protobuf integers have 64 bits. */
 
 /** Finds numbers that may be too long. Most texts have none, and go to JSON.parse() as they are. */
 const LONG_NUMBER = /[\s:[,]-?\d{16}/;

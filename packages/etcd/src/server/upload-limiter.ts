@@ -78,7 +78,10 @@ export class UploadBudget {
   expire(beforeMs: number): void {
     for (const oldest of this.#uploads) {
       if (oldest.begunMs >= beforeMs) return;
-      this.#abort(oldest, new StatusError(CODE.deadlineExceeded, 'kvd: the message did not come to its end'));
+      this.#abort(
+        oldest,
+        new StatusError(CODE.deadlineExceeded, 'kvd: timed out receiving the request message'),
+      );
     }
   }
 

@@ -1,4 +1,4 @@
-/* Serves a streaming call over a WebSocket: each request and each response is a JSON text message. */
+/** Serves a streaming call over a WebSocket: each request and each response is a JSON text message. */
 import type { WebSocket } from 'ws';
 import { fromJson } from '../codec/message-json.js';
 import type { Caller } from '../ports.js';

@@ -39,7 +39,7 @@ import { allowUnauthenticated, unary } from './method.js';
 import { CODE, isStatus, status, StatusError, type StatusName } from './status.js';
 
 const ROOT_USER = 'root';
-const NO_PASSWORD = `the user ${ROOT_USER} has no password, and without TLS nobody can show a certificate`;
+const NO_PASSWORD = `the user ${ROOT_USER} has no password, and client certificates are unavailable without TLS`;
 const NO_RIGHTS = { admin: false, grants: [], endsMs: 0, rate: 0 };
 /** etcd's numeric permission types are the indices of this list. */
 const ACCESS: readonly RangeAccess[] = ['read', 'write-only', 'write'];

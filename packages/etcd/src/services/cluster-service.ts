@@ -80,7 +80,7 @@ export const CLUSTER = [
       const addresses = peerURLs.map(addressIn);
       if (addresses.includes(address)) return { members: membersOf(caller) };
       const instead = `start replica ${id} again, on its directory, with --advertise ${addresses[0] ?? 'HOST:PORT'}`;
-      throw new StatusError(CODE.failedPrecondition, `a replica tells its address itself: ${instead}`);
+      throw new StatusError(CODE.failedPrecondition, `a replica advertises its own address: ${instead}`);
     },
   ),
   unary(
@@ -114,12 +114,12 @@ function addressIn(url: string): string {
 }
 
 function howToAdd([address = 'HOST:PORT']: readonly string[], { members, waiting }: MembersReport): string {
-  const none = `no replica waits at ${address} to be added`;
+  const none = `no replica at ${address} is waiting to be added`;
   const [other] = waiting;
   if (other !== undefined)
-    return `${none}, but replica ${other.id} does at ${other.address}: kvctl member add ${other.id}`;
+    return `${none}, but replica ${other.id} is waiting at ${other.address}: kvctl member add ${other.id}`;
   const contacts = members.map((member) => member.address).join(',');
-  return `${none}: start it with a new number as ID, kvd --id ID --join ${contacts} --listen ${address} --data DIRECTORY, and then repeat this, or: kvctl member add ID`;
+  return `${none}: start it with an unused ID, kvd --id ID --join ${contacts} --listen ${address} --data DIRECTORY, and then repeat this, or: kvctl member add ID`;
 }
 
 function membersOf(

@@ -142,14 +142,14 @@ export const MAINTENANCE = [
   unsupported(
     'etcdserverpb.Maintenance/Downgrade',
     '/v3/maintenance/downgrade',
-    'install the older kvd on one replica after the other',
+    'install the older kvd on one replica at a time',
   ),
 ];
 
 /** Defines a call that has no meaning in kvd. Its error message names the alternative. */
 function unsupported(name: string, path: string, instead: string): Method {
   return unary(name, path, Empty, Empty, () => {
-    throw new StatusError(CODE.unimplemented, `kvd does not offer this: ${instead}`);
+    throw new StatusError(CODE.unimplemented, `not supported by kvd: ${instead}`);
   });
 }
 
@@ -159,7 +159,7 @@ async function hashKeys(caller: Caller, revision: Revision | null): Promise<Keys
   await checkAdmin(caller);
   const { role, revision: reached } = ports.replica.status();
   if (role === 'witness')
-    throw new StatusError(CODE.failedPrecondition, 'a witness has no keys to hash: ask another member');
+    throw new StatusError(CODE.failedPrecondition, 'a witness has no keys to hash: use another member');
   if (revision === null) return ports.hashKeys(null, () => true);
   // A follower may not have applied the revision yet.
   if (revision > reached) await catchUp(caller);

@@ -161,11 +161,12 @@ export class ArchiveSpool {
         this.#begin(from);
         tell('log-kept', { from });
       }
-      if (!isBehind && from > cutThrough) return await this.#end('nobody needs it any more');
-      if (this.#nextSlot <= cutThrough) return await this.#end('this replica took a snapshot');
+      if (!isBehind && from > cutThrough) return await this.#end('no reader needs it anymore');
+      if (this.#nextSlot <= cutThrough) return await this.#end('this replica installed a snapshot');
       await this.#forgetBefore(from);
       const bytes = this.#parts.reduce((sum, part) => sum + part.bytes, 0);
-      if (bytes > Math.min(BYTES_MAX, freeBytes())) return await this.#end(`it takes ${bytes} bytes`);
+      if (bytes > Math.min(BYTES_MAX, freeBytes()))
+        return await this.#end(`it exceeds its size limit (${bytes} bytes)`);
       if (isBehind) await this.#spoolNewEntries();
     } catch (error) {
       await this.#end(reasonOf(error));

@@ -28,8 +28,10 @@ export function watchAdminRecovery(dataDirectory: string, requester: Requester, 
   const file = path.join(dataDirectory, OWNER_REQUEST_FILE);
   return every(systemClock, POLL_MS, async () => {
     try {
-      const refused = await carryOut(v.parse(REQUEST, JSON.parse(await readFile(file, 'utf8'))), requester);
-      if (refused === null) return;
+      const request = v.parse(REQUEST, JSON.parse(await readFile(file, 'utf8')));
+      const outcome = await recoverAdminToken(request, requester);
+      if (outcome.type === 'pending') return;
+      const refused = outcome.type === 'refused' ? outcome.reason : '';
       trace.event('warn', 'admin-token-recovered', { refused });
       await writeFile(file, JSON.stringify({ refused } satisfies OwnerResponse));
     } catch {
@@ -38,19 +40,27 @@ export function watchAdminRecovery(dataDirectory: string, requester: Requester, 
   });
 }
 
-/**
- * Returns why the request was rejected, or an empty string on success. Null means no response yet; it will be retried.
- */
-async function carryOut({ id }: OwnerRequest, requester: Requester): Promise<string | null> {
-  const now = await requester.request(WHO_AM_I);
-  if (now.type !== 'auth') return refusalIn(now);
-  if (!now.report.enabled) return 'rights are off, so nobody needs a token';
+/** `pending`: there was no response yet, so the request is retried at the next poll. */
+type Outcome =
+  | { readonly type: 'done' }
+  | { readonly type: 'refused'; readonly reason: string }
+  | { readonly type: 'pending' };
+
+async function recoverAdminToken({ id }: OwnerRequest, requester: Requester): Promise<Outcome> {
+  const current = await requester.request(WHO_AM_I);
+  if (current.type !== 'auth') return outcomeOf(current);
+  if (!current.report.enabled)
+    return { type: 'refused', reason: 'authentication is disabled, so no token is needed' };
   const enable = { type: 'auth-enable', origin: NO_ORIGIN, name: 'admin', token: id } as const;
-  return refusalIn(await requester.request(onlyOnce(Buffer.from(`recover ${id}`), enable)));
+  return outcomeOf(await requester.request(onlyOnce(Buffer.from(`recover ${id}`), enable)));
 }
 
-/** Returns null if there was no response. */
-function refusalIn(response: Response): string | null {
-  if (response.type === 'error') return response.code === 'KVD_LEVEL_TOO_LOW' ? response.message : null;
-  return response.type === 'result' && response.result.type === 'error' ? response.result.message : '';
+function outcomeOf(response: Response): Outcome {
+  if (response.type === 'error')
+    return response.code === 'KVD_LEVEL_TOO_LOW'
+      ? { type: 'refused', reason: response.message }
+      : { type: 'pending' };
+  if (response.type === 'result' && response.result.type === 'error')
+    return { type: 'refused', reason: response.result.message };
+  return { type: 'done' };
 }

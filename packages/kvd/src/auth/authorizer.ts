@@ -60,12 +60,15 @@ const CACHE_MAX = 1_000;
  * Unauthenticated clients can present any number of tokens.
  */
 const QUERIES_MAX = 256;
-const TOO_MANY: Refusal = { code: 'KVD_UNAVAILABLE', message: 'too many others are being judged; try again' };
+const TOO_MANY: Refusal = {
+  code: 'KVD_UNAVAILABLE',
+  message: 'too many authentication checks are in progress; try again',
+};
 const NO_OWNERS = { ofSession: () => undefined, ofLease: () => undefined, keysOfLease: () => [] };
 const ANONYMOUS_REPORT: AuthReport = { enabled: true, name: '', admin: false, tokens: [] };
 const NOT_KNOWN: Refusal = {
   code: 'KVD_UNAVAILABLE',
-  message: 'this replica has heard of no leader yet, who could say whether this needs a token',
+  message: 'cannot determine whether a token is required: this replica has not reached a leader yet',
 };
 
 export class Authorizer {

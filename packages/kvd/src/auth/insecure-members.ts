@@ -26,15 +26,15 @@ export async function insecureMembers(
 
 /** The message explaining why authentication protects nothing while there are such members. */
 export function insecureMembersMessage(open: readonly string[]): string {
-  return `tokens are worth nothing where anybody can pose as a replica: ${open.join('; ')}`;
+  return `tokens give no protection while anyone can impersonate a replica: ${open.join('; ')}`;
 }
 
 async function whyInsecure(address: string): Promise<string> {
   try {
     const { text } = await httpGet(address, '/livez', RESPONSE_MS);
-    return text.includes(ONLY_TLS) ? '' : 'takes connections without TLS';
+    return text.includes(ONLY_TLS) ? '' : 'accepts connections without TLS';
   } catch (error) {
-    return `does not answer: ${errorMessage(error)}`;
+    return `is not responding: ${errorMessage(error)}`;
   }
 }
 

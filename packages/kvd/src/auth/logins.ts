@@ -35,6 +35,12 @@ interface VerifiedLogin {
   untilMs: number;
 }
 
+/** `unverified`: none of the public keys in the local state signed it. */
+type LoginCheck =
+  | { readonly type: 'valid'; readonly login: TokenId }
+  | { readonly type: 'expired' }
+  | { readonly type: 'unverified' };
+
 export class Logins {
   /** Returns null on a witness. */
   readonly #state: () => LoginState | null;
@@ -69,9 +75,9 @@ export class Logins {
    */
   idOf(loginToken: string): TokenId | Promise<TokenId> {
     const invalidId = tokenIdOf(loginToken);
-    const known = this.#check(loginToken);
-    if (known !== null) return known === 'ended' ? invalidId : known;
-    if (this.#state() === null) return invalidId;
+    const check = this.#check(loginToken);
+    if (check.type === 'valid') return check.login;
+    if (check.type === 'expired' || this.#state() === null) return invalidId;
     // The local state may not have the signing replica's public key yet.
     return this.#recheckAfterCatchUp(loginToken, invalidId);
   }
@@ -82,17 +88,17 @@ export class Logins {
    */
   async #recheckAfterCatchUp(loginToken: string, invalidId: TokenId): Promise<TokenId> {
     if (this.#queries >= QUERIES_MAX)
-      throw new KvdError('KVD_OVERLOADED', 'too many others are being judged; try again');
+      throw new KvdError('KVD_OVERLOADED', 'too many authentication checks are in progress; try again');
     this.#queries += 1;
     try {
       await this.#catchUp();
     } catch {
-      throw new KvdError('KVD_UNAVAILABLE', 'no leader could say whether this login counts');
+      throw new KvdError('KVD_UNAVAILABLE', 'cannot verify the login token: no leader responded');
     } finally {
       this.#queries -= 1;
     }
-    const known = this.#check(loginToken);
-    return known === null || known === 'ended' ? invalidId : known;
+    const check = this.#check(loginToken);
+    return check.type === 'valid' ? check.login : invalidId;
   }
 
   /**
@@ -136,20 +142,20 @@ export class Logins {
     return this.#passwords.close();
   }
 
-  #check(loginToken: string): TokenId | 'ended' | null {
+  #check(loginToken: string): LoginCheck {
     const keys = this.#state()?.loginKeys;
-    if (keys === undefined) return null;
+    if (keys === undefined) return { type: 'unverified' };
     const nowMs = Date.now();
     let checked = this.#checked.get(loginToken);
     if (checked?.keys !== keys) {
       const read = verifyLoginToken(loginToken, keys);
-      if (read === null) return null;
+      if (read === null) return { type: 'unverified' };
       checked = { untilMs: checked?.untilMs ?? read.untilMs, login: read.login, keys };
     }
-    if (checked.untilMs <= nowMs) return 'ended';
+    if (checked.untilMs <= nowMs) return { type: 'expired' };
     checked.untilMs = Math.max(checked.untilMs, nowMs + LOGIN_MS);
     remember(this.#checked, loginToken, checked);
-    return checked.login;
+    return { type: 'valid', login: checked.login };
   }
 
   #matchesCachedHash({ login }: Password, password: string): boolean {
@@ -171,7 +177,7 @@ export class Logins {
       ),
     );
     if (!this.#signer.isKnownBy(this.#requireState().loginKeys))
-      throw new KvdError('KVD_UNAVAILABLE', 'rights have just changed; try again');
+      throw new KvdError('KVD_UNAVAILABLE', 'the authentication settings have just changed; try again');
   }
 
   /** Resolves once the local state contains everything that was acknowledged before the call. */
@@ -182,7 +188,7 @@ export class Logins {
   #requireState(): LoginState {
     const state = this.#state();
     if (state === null)
-      throw new KvdError('KVD_UNAVAILABLE', 'a witness knows no passwords: ask another member');
+      throw new KvdError('KVD_UNAVAILABLE', 'a witness stores no passwords: log in on another member');
     return state;
   }
 }

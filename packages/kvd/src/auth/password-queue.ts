@@ -95,7 +95,7 @@ export class PasswordQueue {
     const [network, queue] = longest(this.#byNetwork, countIn);
     const [connection] = longest(queue, ({ length }) => length);
     const job = this.#take(network, queue, connection, 'last');
-    job?.reject(new KvdError('KVD_OVERLOADED', 'too many passwords wait to be checked; try again'));
+    job?.reject(new KvdError('KVD_OVERLOADED', 'too many password checks are pending; try again'));
   }
 
   #next(): void {
@@ -107,7 +107,9 @@ export class PasswordQueue {
     const job = connection && this.#take(network, queue, connection, 'first');
     if (!job) return;
     if (!job.isWanted) {
-      job.reject(new KvdError('KVD_TIMEOUT', 'nobody waits for this password any more'));
+      job.reject(
+        new KvdError('KVD_TIMEOUT', 'the password check was canceled because the client disconnected'),
+      );
       this.#next();
       return;
     }

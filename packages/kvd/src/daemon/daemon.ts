@@ -64,8 +64,8 @@ export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Prom
   const where = options.listen ?? (directory.address === NO_ADDRESS ? null : parseAddress(directory.address));
   if (where === null && !ports.isEmbedded) {
     await directory.opened.close();
-    const why = `${options.dataDirectory} belongs to a replica inside a program, which has no address yet`;
-    throw badUsage(`${why}: give --listen`);
+    const why = `${options.dataDirectory} belongs to an embedded replica, which has no address yet`;
+    throw badUsage(`${why}: specify --listen`);
   }
   const daemon = new RunningDaemon(options, ports, directory, trace, certificates);
   await daemon.run(where);

@@ -85,7 +85,9 @@ function addDerivedOptions(options: Map<string, unknown>): void {
   if (address !== undefined) options.set('advertise', address);
   if (used !== null) return;
   if (listen !== undefined && address === undefined)
-    throw badUsage(`--listen ${listen} is not an address that others can connect to: give --advertise too`);
+    throw badUsage(
+      `--listen ${listen} is not an address that others can connect to: specify --advertise too`,
+    );
   options.set('peers', `${String(options.get('id'))}=${address ?? NO_ADDRESS}`);
 }
 

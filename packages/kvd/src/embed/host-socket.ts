@@ -49,7 +49,8 @@ export class HostSocket {
       const folder = path.resolve(parent, `.kvd-${incarnation.slice(0, 16)}`);
       const pipe = path.join(folder, 'pipe');
       try {
-        if (Buffer.byteLength(pipe) > PATH_BYTES_MAX) throw new Error(`${pipe} is too long for a socket`);
+        if (Buffer.byteLength(pipe) > PATH_BYTES_MAX)
+          throw new Error(`${pipe} is too long for a socket path`);
         rmSync(folder, { recursive: true, force: true });
         // This fails if another process created the directory first, so success means that we own it.
         mkdirSync(folder, { mode: 0o700 });
@@ -59,7 +60,7 @@ export class HostSocket {
         reasons.push(messageOf(error));
       }
     }
-    throw new Error(`there is no place for the pipe to the program: ${reasons.join('; ')}`);
+    throw new Error(`cannot create the socket for the host program: ${reasons.join('; ')}`);
   }
 
   /**

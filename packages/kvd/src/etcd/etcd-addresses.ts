@@ -6,7 +6,7 @@ import type { ReplicaApi } from '@kvd/replica';
 
 const TOPIC = 'etcd';
 const BROADCAST_MS = 2_000;
-/** Limits the number of stored addresses, which include those of former members. Further ids are ignored. */
+/** Bounds the map, which keeps the addresses of former members until the process exits. Further ids are ignored. */
 const ADDRESSES_MAX = 256;
 
 export class EtcdAddresses {

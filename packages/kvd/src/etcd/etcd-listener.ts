@@ -195,7 +195,7 @@ function pathOf({ url = '' }: IncomingMessage): string {
 /** @throws KvdError */
 function hashKeys(state: EtcdListenerPorts['state'], query: KeysHashQuery): Promise<KeysHash> {
   return new Promise((resolve, reject) => {
-    if (state === null) throw new KvdError('KVD_UNAVAILABLE', 'a witness has no keys');
+    if (state === null) throw new KvdError('KVD_UNAVAILABLE', 'a witness stores no keys');
     state.hashKeys(query, (error, found) => {
       if (error === null) resolve(found);
       else if (error instanceof KvdError) reject(error);

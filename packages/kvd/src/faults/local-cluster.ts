@@ -90,7 +90,7 @@ class ControlProcess {
 
   #onEnd(): void {
     this.hasEnded = true;
-    const error = new KvdError('KVD_UNAVAILABLE', 'kvctl ended; the log of this replica may say why');
+    const error = new KvdError('KVD_UNAVAILABLE', 'kvctl exited; see the log of this replica');
     for (const waiting of this.#waiting.values()) waiting.reject(error);
     this.#waiting.clear();
   }

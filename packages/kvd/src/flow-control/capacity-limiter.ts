@@ -1,7 +1,7 @@
 /** Per-token accounting of a limited resource, such as connections, in-flight requests or memory. */
 import { hasCapacityFor, type TokenId, UsageByOwner } from '@kvd/protocol';
 
-/** Tracks each token's usage of a limited resource. Tokens that use little of it may draw on a reserve (hasCapacityFor). */
+/** Tokens that use little of the resource may draw on a reserve (hasCapacityFor). */
 export class CapacityLimiter {
   readonly #held = new UsageByOwner();
   #all = 0;

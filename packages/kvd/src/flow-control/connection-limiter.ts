@@ -13,7 +13,7 @@ import { NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
 import { CapacityLimiter } from './capacity-limiter.js';
 
 /**
- * The fraction of a port's connections that one token may hold. The rest is the reserve of hasRoomFor() and headroom
+ * The fraction of a port's connections that one token may hold. The rest is the reserve of hasCapacityFor() and headroom
  * for new connections.
  */
 const TOKEN_QUOTA_FRACTION = 0.85;

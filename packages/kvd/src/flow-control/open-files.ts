@@ -54,6 +54,6 @@ export function watchOpenFiles(
   return every(clock, WATCH_MS, () => {
     const { open, max } = counts();
     if (open > WARN_FRACTION * max)
-      warn({ open, max, reason: `${open} of ${max} open files are in use: raise ulimit -n` });
+      warn({ open, max, reason: `${open} of ${max} file descriptors are in use: raise ulimit -n` });
   });
 }

@@ -19,7 +19,7 @@ const SMALL_BYTES = 16 * 1024;
 const LARGE_BODIES = new ConcurrencyGate(
   BUDGET_BYTES,
   WAIT_MS,
-  `requests with more than ${BUDGET_BYTES / MIB} MiB are still on their way in; try again`,
+  `too many large request bodies are being received (limit: ${BUDGET_BYTES / MIB} MiB); try again`,
 );
 
 /**

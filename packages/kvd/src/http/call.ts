@@ -112,6 +112,7 @@ export function expectResponse<Type extends Success['type']>(
     const { code, message } = response;
     throw new KvdError(ERRORS[code].httpStatus === 504 ? 'KVD_TIMEOUT' : code, message, 'not-done');
   }
-  if (response.type !== type) throw new Error(`a read was answered with "${response.type}", not "${type}"`);
+  if (response.type !== type)
+    throw new Error(`unexpected response to a read: expected "${type}", got "${response.type}"`);
   return response as Extract<Success, { type: Type }>;
 }

@@ -99,7 +99,7 @@ export class HttpServer {
     this.#listings = new ConcurrencyGate(
       limits.listings,
       limits.listingWaitMs,
-      `more than ${limits.listings} scans and histories at once`,
+      `too many concurrent scans and history reads (limit: ${limits.listings})`,
     );
     const options: ServerOptions & { shouldUpgradeCallback?: (request: IncomingMessage) => boolean } = {
       maxHeaderSize: HEADER_BYTES_MAX,
@@ -219,8 +219,8 @@ export class HttpServer {
     let isAdmitted = false;
     response.once('close', () => {
       exchange.end();
-      if (response.statusCode === 401) this.#logRefusal(request, 'no valid proof');
-      if (response.statusCode === 403) this.#logRefusal(request, 'no right to this', isAdmitted);
+      if (response.statusCode === 401) this.#logRefusal(request, 'no valid credentials');
+      if (response.statusCode === 403) this.#logRefusal(request, 'permission denied', isAdmitted);
     });
     const earlier = this.#sockets.get(request.socket)?.join(exchange) ?? [];
     if (this.#closeLongestPipeline(request.socket)) return;
@@ -260,7 +260,7 @@ export class HttpServer {
       if (lengthOf(longest) < 2 || longest.destroyed) return false;
     }
     const { remoteAddress = '' } = longest;
-    const reason = `${lengthOf(longest)} requests on one connection wait for their answers`;
+    const reason = `${lengthOf(longest)} pipelined requests are pending on one connection`;
     this.#refusals.note(remoteAddress, 1, '', { remoteAddress, reason });
     longest.destroy();
     return longest === socket;
@@ -278,7 +278,7 @@ export class HttpServer {
   #acquireRequestSlot(exchange: Exchange, token: TokenId): void {
     const inFlight = this.#inFlight;
     if (!inFlight.hasRoom(token))
-      throw new KvdError('KVD_OVERLOADED', `more than ${inFlight.max} requests at once`);
+      throw new KvdError('KVD_OVERLOADED', `too many concurrent requests (limit: ${inFlight.max})`);
     exchange.whenOver(inFlight.take(token));
   }
 

@@ -90,7 +90,7 @@ export function errorOf({ code, message, outcome }: Extract<Response, { type: 'e
 
 function renderOutcome(response: Response, render: ResultRenderer): HttpResponse {
   if (response.type === 'error') return errorOf(response);
-  if (response.type !== 'result') throw new Error(`a mutation was answered with "${response.type}"`);
+  if (response.type !== 'result') throw new Error(`unexpected response to a write: "${response.type}"`);
   const { result } = response;
   return result.type === 'error' ? httpErrorResponse(result.code, result.message) : render(result);
 }

@@ -130,7 +130,7 @@ function whyForeignHost(host: string | undefined, { hosts }: OriginRules): strin
   // Fast path: most requests name an IPv4 address, and parsing a URL is slower.
   if (isIPv4(host.slice(0, host.indexOf(':')))) return null;
   const name = hostIn(host);
-  if (name === null) return `${JSON.stringify(host)} is not a host`;
+  if (name === null) return `${JSON.stringify(host)} is not a valid host`;
   const isAddress = name.startsWith('[') || isIPv4(name);
   if (isAddress || !name.includes('.') || hosts.has(name)) return null;
   return `${name} is not a name of this replica: to use it, start kvd with --allow-host ${name}`;
@@ -151,8 +151,8 @@ function isOwnPage({ host = '', origin, site }: RequestOrigin): boolean {
 function whyForeignPage(origin: string | undefined): string {
   const page = originIn(origin ?? '');
   if (page !== null)
-    return `pages of ${page} may not use this replica: to let them, start kvd with --allow-origin ${page}`;
-  return 'a browser sent this for a page that this replica did not serve: type the address, or start kvd with --allow-origin URL for pages of your own';
+    return `pages of ${page} may not use this replica: to allow them, start kvd with --allow-origin ${page}`;
+  return 'cross-origin request from a page that this replica did not serve: enter the address in the browser directly, or start kvd with --allow-origin URL to allow your own pages';
 }
 
 /**

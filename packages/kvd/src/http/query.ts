@@ -54,7 +54,7 @@ export class Query {
       const equals = part.indexOf('=');
       const name = percentDecode(equals < 0 ? part : part.slice(0, equals)).toString();
       if (!known.includes(name)) {
-        const names = known.length === 0 ? 'there are none here' : `known here: ${known.join(', ')}`;
+        const names = known.length === 0 ? 'this path accepts none' : `expected one of: ${known.join(', ')}`;
         throw bad(`unknown query parameter ${JSON.stringify(name.slice(0, 64))}; ${names}`);
       }
       if (this.#values.has(name)) throw bad(`query parameter ${name} is given twice`);
@@ -124,7 +124,7 @@ export class Query {
     if (key === undefined) return this.range();
     if (key.length === 0) throw bad('the key is empty');
     if (['prefix', 'from', 'to'].some((name) => this.#values.has(name))) {
-      throw bad('key goes with none of prefix, from and to');
+      throw bad('key cannot be combined with prefix, from or to');
     }
     return rangeOfKey(key);
   }
@@ -149,7 +149,7 @@ function minUpperBound(a: Uint8Array, b: Uint8Array | undefined): Uint8Array {
 /** @throws KvdError KVD_BAD_REQUEST if `value` is not a valid lease id */
 export function leaseOf(value: string): LeaseId {
   const lease = parseLease(value);
-  if (lease === null) throw bad(`${JSON.stringify(value.slice(0, 64))} is not the number of a lease`);
+  if (lease === null) throw bad(`${JSON.stringify(value.slice(0, 64))} is not a valid lease id`);
   return lease;
 }
 
@@ -202,7 +202,7 @@ export function noteOf(request: IncomingMessage): { readonly principal: string; 
 /** Reads a header that contains UTF-8. */
 function textHeader(request: IncomingMessage, name: string, bytesMax: number): string {
   const bytes = Buffer.from(oneHeader(request, name.toLowerCase()) ?? '', 'latin1');
-  if (bytes.length > bytesMax) throw bad(`${name} has at most ${bytesMax} bytes, not ${bytes.length}`);
+  if (bytes.length > bytesMax) throw bad(`${name} must have at most ${bytesMax} bytes, not ${bytes.length}`);
   if (!isUtf8(bytes)) throw bad(`${name} is not valid UTF-8`);
   return bytes.toString('utf8');
 }

@@ -14,7 +14,7 @@ export type Refusal = readonly [status: number, phrase: string, code: ErrorCode,
 const badRequest = (message: string): Refusal => [400, 'Bad Request', 'KVD_BAD_REQUEST', message];
 /** The response for each Node.js error code. */
 const CAUSES = new Map<string, Refusal>([
-  ['HPE_INVALID_URL', badRequest('bytes of a key that are not ASCII must be percent-encoded')],
+  ['HPE_INVALID_URL', badRequest('non-ASCII bytes in a key must be percent-encoded')],
   [
     'HPE_HEADER_OVERFLOW',
     [431, 'Request Header Fields Too Large', 'KVD_TOO_LARGE', 'path and headers are too long'],
@@ -27,7 +27,7 @@ const CAUSES = new Map<string, Refusal>([
 
 /** The refusal for input that node:http could not parse as a request. */
 export function badHttp({ code = '' }: NodeJS.ErrnoException): Refusal {
-  return CAUSES.get(code) ?? badRequest('this is not an HTTP request');
+  return CAUSES.get(code) ?? badRequest('malformed HTTP request');
 }
 
 export function refuse(socket: Duplex, [status, phrase, code, message]: Refusal): void {

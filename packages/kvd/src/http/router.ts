@@ -262,7 +262,7 @@ function needsOfRoute(method: string, path: string): readonly RequiredPermission
 }
 
 /**
- * Serves a request, or throws an error for answerTo(). `enter` is called with the token of an authorized client, and
+ * Serves a request, or throws an error for exceptionResponse(). `enter` is called with the token of an authorized client, and
  * its result is awaited before the body is read.
  */
 export async function route(
@@ -307,7 +307,7 @@ export async function route(
     rest,
   );
   if (chosen === undefined || chosen.isThere?.(call, shared) === false)
-    throw new KvdError('KVD_NOT_FOUND', 'there is no such path; keys are at /v1/kv/KEY');
+    throw new KvdError('KVD_NOT_FOUND', 'no such path; keys are at /v1/kv/KEY');
   const handler = chosen.isStream && request.method === 'HEAD' ? undefined : chosen[method as 'GET'];
   if (handler === undefined || !METHODS.includes(method))
     return call.send(notAllowed(chosen.isStream ? (request.method ?? '') : method, chosen));

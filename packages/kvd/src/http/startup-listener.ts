@@ -25,7 +25,7 @@ export class StartupListener {
   readonly #notify: DiskWaitListener;
   readonly #timer: NodeJS.Timeout | undefined;
   /** The current startup step. */
-  step = 'reads its data directory';
+  step = 'is reading its data directory';
   #opening: Promise<void> | null = null;
   #waits: { readonly reason: string; readonly sinceMs: number } | null = null;
 

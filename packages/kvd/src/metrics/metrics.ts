@@ -51,8 +51,8 @@ type Row = readonly [names: string, help: string, read: (now: ReplicaStatus) => 
 const ROLES = ['leader', 'follower', 'candidate', 'learner', 'witness', 'founding', 'stopped'];
 const MEMBER_ROLES = ['voter', 'learner', 'witness'];
 const PARTS = ['log', 'state'];
-const SLOW = 'How long a synced write of the log takes, stalls included';
-const BUSIEST = 'of the five tokens that ask this replica most';
+const SLOW = 'Latency of synced log writes, including event loop stalls';
+const BUSIEST = 'per second of the five busiest tokens on this replica';
 const LAG_BUCKETS_SECONDS = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 const WRITE_BUCKETS_SECONDS = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2];
 
@@ -62,20 +62,16 @@ export class Metrics {
   readonly #own = new Registry();
   readonly #etcd = new Registry();
   readonly #status: MetricSources['status'];
-  readonly #lags = this.#histogram(
-    'kvd_event_loop_lag_seconds',
-    'Delay of the event loop',
-    LAG_BUCKETS_SECONDS,
-  );
+  readonly #lags = this.#histogram('kvd_event_loop_lag_seconds', 'Event loop lag', LAG_BUCKETS_SECONDS);
   readonly #writes = this.#timings(
     'kvd_log_write_seconds',
     'etcd_disk_wal_fsync_duration_seconds',
-    'Synced writes of the log',
+    'Latency of synced log writes',
   );
   readonly #flushes = this.#timings(
     'kvd_state_flush_seconds',
     'etcd_disk_backend_commit_duration_seconds',
-    'Synced flushes of the state',
+    'Latency of synced flushes of the state',
   );
   readonly #counts = { leaders: 0, elections: 0, entries: 0, bytes: 0, failures: { log: 0, state: 0 } };
   /** The status of the replica at this scrape. */
@@ -112,15 +108,15 @@ export class Metrics {
         ['kvd_info version node', 'Always 1', () => ({ [version]: { [process.version]: 1 } })],
         [
           'kvd_role role',
-          '1 for the role that this replica has',
+          '1 for the current role of this replica',
           (now) => byName(ROLES, (role) => role === now.role),
         ],
-        ['kvd_ready', '1 when linearizable requests can be answered', (now) => now.ready],
-        ['kvd_leader', 'Id of the leader, as known here; 0: none', (now) => now.leader],
-        ['kvd_leader_changes_total', 'Changes of the leader, as known here', () => counts.leaders],
+        ['kvd_ready', '1 if linearizable requests can be served', (now) => now.ready],
+        ['kvd_leader', 'Id of the leader known to this replica, or 0 if there is none', (now) => now.leader],
+        ['kvd_leader_changes_total', 'Leader changes seen by this replica', () => counts.leaders],
         [
           'kvd_elections_won_total',
-          'Times that this replica became the leader, and none had handed over',
+          'Elections won by this replica, excluding leadership transfers',
           () => counts.elections,
         ],
         [
@@ -152,15 +148,11 @@ export class Metrics {
         ],
         ['kvd_cut_through_slot', 'Slots up to this one are no longer in the log', (now) => now.cutThrough],
         ['kvd_revision', 'Latest revision', (now) => now.revision],
-        ['kvd_pending_requests', 'Requests that wait for an answer', (now) => now.pendingRequests],
+        ['kvd_pending_requests', 'Requests waiting for a response', (now) => now.pendingRequests],
         ['kvd_token_requests_per_second token', `Requests ${BUSIEST}`, byToken('requestsPerSecond')],
-        ['kvd_token_bytes_per_second token', `Bytes of changes ${BUSIEST}`, byToken('bytesPerSecond')],
-        [
-          'kvd_token_held_back token',
-          '1 while its requests wait, so that others can pass',
-          byToken('heldBack'),
-        ],
-        ['kvd_http_requests_active', 'HTTP requests being worked on', sources.httpRequests],
+        ['kvd_token_bytes_per_second token', `Bytes written ${BUSIEST}`, byToken('bytesPerSecond')],
+        ['kvd_token_held_back token', '1 while fair scheduling throttles the token', byToken('heldBack')],
+        ['kvd_http_requests_active', 'HTTP requests in flight', sources.httpRequests],
         ['kvd_replica_slow_seconds', SLOW, () => slowMs() / 1e3],
         ['kvd_replica_slow_ms', `${SLOW}: kvd_replica_slow_seconds in ms`, slowMs],
         [
@@ -172,7 +164,7 @@ export class Metrics {
         // Every comparison with NaN is false, so an unknown value raises no alert.
         [
           'kvd_clock_offset_seconds',
-          "By how much this machine's clock is ahead of the others'",
+          "How far this machine's clock is ahead of the other replicas' clocks",
           () => (sources.clockOffsetMs() ?? Number.NaN) / 1e3,
         ],
         [
@@ -187,13 +179,13 @@ export class Metrics {
         ],
         [
           'kvd_disk_reserve_used',
-          '1 while the disk is full and the replica lives on its reserve',
+          '1 while the disk is full and the replica is using its reserved space',
           () => room().livesOnReserve,
         ],
         ['kvd_data_bytes', 'Bytes of the files in the data directory', () => room().dataBytes],
         [
           'kvd_damage_repaired part',
-          'Damaged parts of the data directory that were set aside or rebuilt; until somebody deletes its file `repairs`',
+          'Corrupted parts of the data directory that were quarantined or rebuilt; reported until its file `repairs` is deleted',
           () => byName(PARTS, (name) => room().repairs.filter(({ part }) => part === name).length),
         ],
         ['kvd_storage_failures_total part', 'Failed writes and reloads', () => counts.failures],
@@ -230,7 +222,7 @@ export class Metrics {
         ],
         [
           'kvd_peer_dropped_total peer reason',
-          'Messages not sent, because the link was down or too many waited',
+          'Messages not sent, because the link was down or the send queue was full',
           ofPeers((peer) => ({ down: peer.droppedDown, full: peer.droppedFull })),
         ],
         // These have the names that dashboards for Node.js expect.
@@ -249,7 +241,7 @@ export class Metrics {
         ],
       ],
     );
-    if (keys !== undefined) this.#add([this.#own], [['kvd_keys', 'Keys that exist', keys]]);
+    if (keys !== undefined) this.#add([this.#own], [['kvd_keys', 'Number of keys', keys]]);
     if (tls !== undefined)
       this.#add(
         [this.#own],
@@ -268,7 +260,7 @@ export class Metrics {
     this.#add(
       [this.#own, this.#etcd],
       [
-        ['process_start_time_seconds', 'Unix time of the start', () => startSeconds],
+        ['process_start_time_seconds', 'Unix time at which the process started', () => startSeconds],
         [
           'process_cpu_seconds_total',
           'CPU time used',
@@ -277,9 +269,9 @@ export class Metrics {
             return (user + system) / 1e6;
           },
         ],
-        ['process_resident_memory_bytes', 'Memory held', () => process.memoryUsage.rss()],
+        ['process_resident_memory_bytes', 'Resident memory size', () => process.memoryUsage.rss()],
         ['process_open_fds', 'Open files and connections', openFiles],
-        ['process_max_fds', 'How many may be open', () => filesMax],
+        ['process_max_fds', 'Maximum number of open files and connections', () => filesMax],
       ],
     );
     this.#add(
@@ -287,14 +279,14 @@ export class Metrics {
       [
         ['etcd_server_id server_id', 'Always 1', () => ({ [replicaId.toString(16)]: 1 })],
         ['etcd_server_has_leader', '1 when a leader is known', (now) => now.leader !== 0],
-        ['etcd_server_is_leader', '1 at the leader', (now) => now.leader === now.id],
+        ['etcd_server_is_leader', '1 if this replica is the leader', (now) => now.leader === now.id],
         ['etcd_server_leader_changes_seen_total', 'kvd_leader_changes_total', () => counts.leaders],
         ['etcd_server_proposals_committed_total', 'kvd_chosen_through_slot', (now) => now.chosenThrough],
         ['etcd_server_proposals_applied_total', 'kvd_applied_through_slot', (now) => now.appliedThrough],
         ['etcd_server_proposals_pending', 'kvd_pending_requests', (now) => now.pendingRequests],
         [
           'etcd_server_proposals_failed_total',
-          'Changes that were answered without a known outcome',
+          'Writes that ended with an unknown outcome',
           () => meter.undecided,
         ],
         [
@@ -306,14 +298,10 @@ export class Metrics {
         ['etcd_mvcc_db_total_size_in_use_in_bytes', 'kvd_data_bytes', () => room().dataBytes],
         [
           'etcd_network_client_grpc_received_bytes_total',
-          'Bytes that came in at this port',
+          'Bytes received on this port',
           () => etcdBytes()?.bytesIn,
         ],
-        [
-          'etcd_network_client_grpc_sent_bytes_total',
-          'Bytes that went out at this port',
-          () => etcdBytes()?.bytesOut,
-        ],
+        ['etcd_network_client_grpc_sent_bytes_total', 'Bytes sent on this port', () => etcdBytes()?.bytesOut],
         [
           'etcd_network_peer_received_bytes_total From',
           'Bytes from other replicas',

@@ -36,7 +36,7 @@ const CAPACITY_MIN = 16;
 const CAPACITY_MAX = 16_384;
 
 const NAME = 'kvd_request_seconds';
-const HELP = 'Requests of clients of this replica, from arrival to answer, by type and result';
+const HELP = 'Latency of client requests on this replica, from arrival to response, by type and result';
 
 type LabelName = 'type' | 'result';
 

@@ -38,6 +38,7 @@ export async function bindPort(
 
 function startError(cause: unknown, code: string, where: HostPort): StartError {
   const address = formatAddress(where);
-  if (code === 'EADDRINUSE') return new StartError(EXIT.portTaken, `${address} is taken by another process`);
+  if (code === 'EADDRINUSE')
+    return new StartError(EXIT.portTaken, `${address} is already in use by another process`);
   return badUsage(`cannot listen on ${address}: ${code}`, { cause });
 }

@@ -49,7 +49,7 @@ export async function findCluster(
   certificates: Certificates | null = null,
 ): Promise<Cluster> {
   const found = await pollUntil(addresses, trace, certificates, (cluster) => cluster);
-  if (found === null) throw new Error('nobody was asked');
+  if (found === null) throw new Error('cluster discovery ended without a result');
   return found;
 }
 
@@ -119,7 +119,10 @@ export async function queryAll(
   const clusters = [...answers.values()];
   if (new Set(clusters.map(({ clusterId }) => clusterId)).size > 1) {
     for (const [address, { clusterId }] of answers)
-      onProblem(address, `belongs to cluster ${clusterId}, and others that were named to another one`);
+      onProblem(
+        address,
+        `belongs to cluster ${clusterId}, but other listed replicas belong to a different cluster`,
+      );
     return null;
   }
   return clusters.find(({ ready }) => ready) ?? clusters[0] ?? null;
@@ -128,11 +131,11 @@ export async function queryAll(
 /** @throws Error if the replica does not know the cluster */
 export async function ask(address: string, certificates: Certificates | null): Promise<Cluster> {
   const { status, text } = await getStatus(address, certificates);
-  if (status !== 200) throw new Error(`answered with status ${status}: ${text.trim().slice(0, 200)}`);
+  if (status !== 200) throw new Error(`responded with status ${status}: ${text.trim().slice(0, 200)}`);
   const parsed = v.safeParse(STATUS, parseJson(text));
-  if (!parsed.success) throw new Error('is not kvd');
+  if (!parsed.success) throw new Error('is not a kvd replica');
   const { clusterId, members } = parsed.output;
-  if (clusterId === '' || members.length === 0) throw new Error('knows no cluster yet');
+  if (clusterId === '' || members.length === 0) throw new Error('does not belong to a cluster yet');
   return parsed.output;
 }
 

@@ -14,19 +14,19 @@ export function exposureOf(
   if (needsToken && tls?.mode === 'require') return '';
   if (needsToken)
     return (
-      'it takes connections without TLS, so tokens can be read on the way, and anybody can pose as a replica: ' +
-      'give it --tls-cert, and leave out --tls accept'
+      'it accepts connections without TLS, so tokens can be intercepted, and anyone can impersonate a replica: ' +
+      'start it with --tls-cert, and without --tls accept'
     );
-  const everybody = 'whoever reaches its port can read and change everything';
+  const everybody = 'anyone who can reach its port can read and modify all data';
   if (tls === null)
     return (
-      `it listens beyond its machine without TLS or tokens, so ${everybody}: ` +
-      'let a firewall admit only replicas and clients, or listen on 127.0.0.1'
+      `it listens on a non-loopback address without TLS or tokens, so ${everybody}: ` +
+      'restrict access to replicas and clients with a firewall, or listen on 127.0.0.1'
     );
   if (tls.mode === 'accept')
-    return `it takes connections without TLS, so ${everybody}: leave out --tls accept once all clients use TLS`;
+    return `it accepts connections without TLS, so ${everybody}: remove --tls accept once all clients use TLS`;
   if (tls.clients === 'optional')
-    return `it takes clients without a certificate or a token, so ${everybody}: turn on tokens, or start it with --tls-clients required`;
+    return `it accepts clients without a certificate or a token, so ${everybody}: enable authentication, or start it with --tls-clients required`;
   return '';
 }
 

@@ -37,7 +37,7 @@ export function httpGet(
         bytes += chunk.length;
         chunks.push(chunk);
         if (bytes > RESPONSE_BYTES_MAX)
-          response.destroy(new Error(`answered with more than ${RESPONSE_BYTES_MAX} bytes`));
+          response.destroy(new Error(`responded with more than ${RESPONSE_BYTES_MAX} bytes`));
       });
       response.on('error', reject);
       response.on('end', () =>

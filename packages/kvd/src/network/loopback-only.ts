@@ -23,7 +23,7 @@ export async function whyOnlyLocal(
   );
   if (areLocal.length > 0 && areLocal.every((isLocal) => isLocal)) return null;
   const instead = formatAddress({ host: isIPv6(bound.host) ? '::' : '0.0.0.0', port });
-  return `it listens on ${bound.host} only, because that is the address of ${host} here: no other machine can reach it. Start it with --listen ${instead}, or with the address of this machine`;
+  return `it listens on ${bound.host} only, because ${host} resolves to that address on this machine: no other machine can reach it. Start it with --listen ${instead}, or with the address of this machine`;
 }
 
 async function resolvesToLoopback(host: string): Promise<boolean> {

@@ -60,7 +60,7 @@ export function formatAddress({ host, port }: HostPort): string {
 export function whyUnreachable(address: string): string | null {
   const { host } = parseAddress(address);
   const [, zone] = host.split('%');
-  if (zone !== undefined) return `%${zone} means something on one machine only`;
+  if (zone !== undefined) return `%${zone} is a zone id, which is valid on one machine only`;
   if (URL.canParse(`http://${address}/`) && !host.includes('..')) return null;
   return /(^|\.)(\d+|0x[\da-f]*)\.?$/i.test(host)
     ? `a host that ends in a number must be an IPv4 address, and "${host}" is not`
@@ -80,7 +80,7 @@ export function isUnspecified(where: HostPort): boolean {
 export function parseAddresses(text: string): string[] {
   const addresses = text.split(',').map((part) => formatAddress(parseAddress(part.trim())));
   if (addresses.length > MEMBERS_MAX)
-    throw new Error(`${addresses.length} addresses; at most ${MEMBERS_MAX} are possible`);
+    throw new Error(`${addresses.length} addresses; the limit is ${MEMBERS_MAX}`);
   return [...new Set(addresses)];
 }
 
@@ -90,8 +90,7 @@ export function parseAddresses(text: string): string[] {
  */
 export function parsePeers(text: string): Founder[] {
   const parts = text.split(',').map((part) => part.trim());
-  if (parts.length > MEMBERS_MAX)
-    throw new Error(`${parts.length} members; at most ${MEMBERS_MAX} are possible`);
+  if (parts.length > MEMBERS_MAX) throw new Error(`${parts.length} members; the limit is ${MEMBERS_MAX}`);
   const peers: Founder[] = [];
   for (const part of parts) {
     const role = part.endsWith(WITNESS_SUFFIX) ? 'witness' : 'voter';
@@ -117,7 +116,7 @@ export function parsePeers(text: string): Founder[] {
  */
 export function parseDial(text: string): PeerAddress[] {
   const replicas = parsePeers(text);
-  if (replicas.some(({ role }) => role === 'witness')) throw new Error('only --peers says who is a witness');
+  if (replicas.some(({ role }) => role === 'witness')) throw new Error('/witness is allowed only in --peers');
   return replicas.map(({ id, address }) => ({ id, address }));
 }
 

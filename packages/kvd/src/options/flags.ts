@@ -11,7 +11,7 @@ const MAIN_GROUP = 'Options:';
 const FAIL_RATE = 0.25;
 
 function groupOf(name: OptionName): string {
-  if (name.startsWith('chaos-')) return 'Failures on purpose, for tests:';
+  if (name.startsWith('chaos-')) return 'Fault injection, for tests:';
   return TUNING.includes(name) ? 'Tuning:' : MAIN_GROUP;
 }
 
@@ -53,15 +53,15 @@ export async function readFlags(
     .option('config', {
       type: 'string',
       requiresArg: true,
-      describe: 'read options from this JSON file, under the same names',
+      describe: 'read options from this JSON file, using the flag names as keys',
       group: MAIN_GROUP,
     })
     .group(['help', 'version'], MAIN_GROUP)
     .epilogue(
-      'Every option is also an environment variable, as KVD_TICK_MS for --tick-ms.\n' +
-        'A flag takes precedence over the environment, and that over the file.\n\n' +
+      'Every option is also an environment variable, e.g. KVD_TICK_MS for --tick-ms.\n' +
+        'Flags override the environment, which overrides the file.\n\n' +
         'Exit codes: 0 clean, 2 bad usage, 3 foreign or locked data directory,\n' +
-        '4 storage failed, 5 port taken, 6 removed from the cluster, 70 internal error.\n\n' +
+        '4 storage failed, 5 port in use, 6 removed from the cluster, 70 internal error.\n\n' +
         'See docs/CONFIGURATION.md.',
     )
     .help('help', 'show this help')
@@ -103,7 +103,7 @@ export async function readFlags(
 function addFailRate(flags: Map<string, string>, given: unknown): void {
   if (given === undefined) return;
   if (typeof given !== 'string' || flags.has('chaos-fail-rate'))
-    throw badUsage('-f is short for --chaos-fail-rate: give one of them, once');
+    throw badUsage('-f is short for --chaos-fail-rate: specify only one of them, once');
   flags.set('chaos-fail-rate', String(given || FAIL_RATE));
 }
 

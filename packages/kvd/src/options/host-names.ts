@@ -24,7 +24,7 @@ export function originIn(text: string): string | null {
 export function parseHostName(text: string): string {
   const host = text.includes(':') ? null : hostIn(text);
   if (host === null || !HOST_NAME.test(host))
-    throw new Error(`"${text}" is not a name alone, as kvd.example.com is`);
+    throw new Error(`"${text}" is not a plain host name such as kvd.example.com`);
   return host;
 }
 
@@ -32,6 +32,6 @@ export function parseHostName(text: string): string {
 export function parseOrigin(text: string): string {
   const origin = originIn(text);
   if (origin === null || origin.includes('*'))
-    throw new Error(`"${text}" is not the URL of a page, as https://app.example.com is`);
+    throw new Error(`"${text}" is not an origin URL such as https://app.example.com`);
   return origin;
 }

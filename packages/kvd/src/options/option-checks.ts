@@ -44,15 +44,15 @@ function checkFounding(
 }
 
 function checkJoining({ address, listen, acceptQuorum }: KvdOptions, join: readonly string[]): void {
-  demand(join.length > 0, '--join names only this replica itself: name another one of the cluster');
+  demand(join.length > 0, '--join lists only this replica itself: specify another replica of the cluster');
   demand(
     address !== null,
     listen === null
-      ? '--join needs --advertise or --listen, to say where peers and clients reach this replica'
-      : `--listen ${formatAddress(listen)} is an address to bind, and not one that peers can reach: give --advertise too`,
+      ? '--join needs --advertise or --listen, so that peers and clients can reach this replica'
+      : `--listen ${formatAddress(listen)} is an address to bind, and not one that peers can reach: specify --advertise too`,
   );
   demand(
     acceptQuorum === 0,
-    '--accept-quorum counts only when a cluster is founded; kvctl member quorum changes that of a running one',
+    '--accept-quorum takes effect only when a cluster is founded; use kvctl member quorum to change a running cluster',
   );
 }

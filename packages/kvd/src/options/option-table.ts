@@ -37,7 +37,7 @@ function reachable<T>(
     const parsed = parse(text);
     for (const address of addressesOf(parsed)) {
       const why = whyUnreachable(address);
-      if (why !== null) throw new Error(`nobody can connect to "${address}": ${why}`);
+      if (why !== null) throw new Error(`cannot connect to "${address}": ${why}`);
     }
     return parsed;
   };
@@ -142,7 +142,7 @@ function list(
 
 function parseLevel(text: string): (typeof LOG_LEVELS)[number] {
   const level = LOG_LEVELS.find((known) => known === text);
-  if (level === undefined) throw new Error(`there is no level "${text}"`);
+  if (level === undefined) throw new Error(`unknown log level "${text}"`);
   return level;
 }
 
@@ -155,7 +155,7 @@ function either<const Word extends string>(
 ): OptionSpec<Word> {
   const parse = (text: string): Word => {
     const word = words.find((known) => known === text);
-    if (word === undefined) throw new Error(`"${text}" is neither`);
+    if (word === undefined) throw new Error(`"${text}" is not allowed`);
     return word;
   };
   return parsed(describe, words.join(' or '), parse, fallback, otherwise);
@@ -165,7 +165,7 @@ function either<const Word extends string>(
 function parseRoles(text: string): readonly PaxosRole[] {
   const roles = text.split(',').map((part) => {
     const role = PAXOS_ROLES.find((known) => known === part.trim());
-    if (role === undefined) throw new Error(`there is no role "${part.trim()}"`);
+    if (role === undefined) throw new Error(`unknown role "${part.trim()}"`);
     return role;
   });
   if (new Set(roles).size < roles.length) throw new Error('a role is listed twice');
@@ -180,70 +180,74 @@ function parsePath(text: string): string {
 export const CHAOS_MS_MAX = 3_600_000;
 
 export const OPTION_TABLE = {
-  id: integer('give this replica a number, unique in the cluster', 1, REPLICA_ID_MAX),
-  data: parsed('keep the data in this directory', 'the path of a directory', parsePath),
+  id: integer('set the id of this replica, unique in the cluster', 1, REPLICA_ID_MAX),
+  data: parsed('store the data in this directory', 'the path of a directory', parsePath),
   peers: parsed(
-    'found a cluster of these members, ID=HOST:PORT,…; a witness ends in /witness; later starts only take addresses from it',
+    'found a cluster of these members, ID=HOST:PORT,…; a witness ends in /witness; later starts use only the addresses',
     'a list ID=HOST:PORT,…, where the entry of a witness ends in /witness',
     reachable(parsePeers, addressesOfAll),
   ),
   join: parsed(
-    'join the cluster of these replicas, HOST:PORT,…, and wait to be made a member',
+    'join the cluster of these replicas, HOST:PORT,…, and wait to be added as a member',
     'a list HOST:PORT,…',
     reachable(parseAddresses, (addresses) => addresses),
   ),
   listen: parsed('bind to this HOST:PORT', 'HOST:PORT', parseAddress, undefined, 'its own address'),
   advertise: advertised(
-    'let peers and clients connect to this HOST:PORT',
+    'advertise this HOST:PORT to peers and clients',
     'its entry in --peers, else --listen',
   ),
-  etcd: parsed('serve the etcd v3 API on this HOST:PORT, too', 'HOST:PORT', parseAddress),
-  'etcd-advertise': advertised('let clients of the etcd API connect to this HOST:PORT', '--etcd'),
+  etcd: parsed('also serve the etcd v3 API on this HOST:PORT', 'HOST:PORT', parseAddress),
+  'etcd-advertise': advertised('advertise this HOST:PORT to clients of the etcd API', '--etcd'),
   dial: parsed(
-    'reach these replicas elsewhere, ID=HOST:PORT,…, as through a proxy or a tunnel',
+    'override the addresses used to connect to these replicas, ID=HOST:PORT,…, e.g. for a proxy or a tunnel',
     'a list ID=HOST:PORT,…',
     reachable(parseDial, addressesOfAll),
   ),
   'allow-host': list(
-    'take requests over loopback under this name, too; may be repeated',
+    'also accept loopback requests for this host name; may be repeated',
     'the name of a host',
     parseHostName,
   ),
   'allow-origin': list(
-    'let pages of this URL use this replica from a browser; may be repeated',
+    'allow browser requests from pages of this origin (CORS); may be repeated',
     'the URL of a page',
     parseOrigin,
   ),
-  'tls-cert': file('speak TLS with the certificate in this PEM file'),
-  'tls-key': file('use the key in this PEM file'),
-  'tls-ca': file('take only certificates of the CA in this PEM file; one that names a host makes a replica'),
-  'tls-crl': file('refuse the certificates that this PEM file revokes'),
+  'tls-cert': file('enable TLS with the certificate in this PEM file'),
+  'tls-key': file('use the private key in this PEM file'),
+  'tls-ca': file(
+    'trust only certificates issued by the CA in this PEM file; one that names a host identifies a replica',
+  ),
+  'tls-crl': file('reject the certificates in this PEM revocation list (CRL)'),
   tls: either(
-    'require TLS, or accept connections without it, too, while a cluster is moved',
+    'require TLS, or also accept connections without it while a cluster is migrated to TLS',
     ['require', 'accept'],
     undefined,
     'require, with a certificate',
   ),
   'tls-clients': either(
-    'say whether clients must show a certificate of the CA: optional or required',
+    'set whether clients must present a certificate issued by the CA (mutual TLS): optional or required',
     ['optional', 'required'],
     undefined,
     'optional',
   ),
-  witness: onOrOff('vote, but keep no keys and never lead; counts only when the data directory is created'),
+  witness: onOrOff(
+    'vote, but store no keys and never lead; takes effect only when the data directory is created',
+  ),
   readmit: either(
     'readmit members that lost their disk: auto, or manual with kvctl member readmit',
     ['auto', 'manual'],
     'auto',
   ),
   'history-days': integer(
-    'keep the history for this many days, unless kvctl compact has set something else',
+    'retain the history for this many days, unless overridden by kvctl compact',
     1,
     36_500,
     DEFAULT_HISTORY_MS / DAY_MS,
   ),
   'history-mib': integer(
-    'keep at most this many MiB of it, and as many of what programs write below kvd/',
+    'retain at most this many MiB of history, and as many again for the system keyspace (kvd/)',
     1,
     1_048_576,
     DEFAULT_HISTORY_BYTES / MIB,
@@ -254,8 +258,8 @@ export const OPTION_TABLE = {
     parseLevel,
     'info',
   ),
-  ephemeral: onOrOff('for tests: keep no reserve on the disk; when stdin ends, end and remove the data'),
-  'log-reads': onOrOff('log who reads which keys, as the event read'),
+  ephemeral: onOrOff('for tests: reserve no disk space; when stdin closes, exit and delete the data'),
+  'log-reads': onOrOff('log which client reads which keys (audit log; event: read)'),
   'tick-ms': integer(
     'count time in ticks of this many ms',
     1,
@@ -264,28 +268,33 @@ export const OPTION_TABLE = {
     'half of --heartbeat-ms, at most 50',
   ),
   'heartbeat-ms': integer(
-    'send a heartbeat every so many ms while leading',
+    'send heartbeats at this interval in ms while leader',
     1,
     60_000,
     undefined,
     'a quarter of --election-timeout-ms, at most 100',
   ),
-  'election-timeout-ms': integer('elect a new leader when it is silent for this many ms', 10, 600_000, 400),
+  'election-timeout-ms': integer(
+    'elect a new leader when the leader is silent for this many ms',
+    10,
+    600_000,
+    400,
+  ),
   'slow-leader-ms': integer(
-    'hand over leadership after being much slower than others for this many ms; 0: never',
+    'transfer leadership after being much slower than others for this many ms; 0: never',
     0,
     600_000,
     5_000,
   ),
   'accept-quorum': integer(
-    'choose values with this many votes; counts only when the cluster is founded',
+    'choose values with this many votes; takes effect only when the cluster is founded',
     1,
     MEMBERS_MAX,
     undefined,
     'a majority',
   ),
   alpha: integer(
-    'let a change of members take effect this many slots later; counts only when the cluster is founded',
+    'delay membership changes by this many slots; takes effect only when the cluster is founded',
     1,
     ALPHA_MAX,
     256,
@@ -300,13 +309,13 @@ export const OPTION_TABLE = {
   'batch-commands': integer('put at most this many commands into a slot', 1, BATCH_COMMANDS_MAX, 4_096),
   'snapshot-slots': integer('keep this many applied slots in the log', 1, 10_000_000, 10_000),
   'chaos-fail-rate': {
-    describe: 'let a role fail with this probability at each try',
+    describe: 'make a Paxos role fail with this probability in each interval',
     allowed: 'a number from 0 to 1',
     kind: 'number',
     schema: v.pipe(v.number(), v.minValue(0), v.maxValue(1)),
     fallback: 0,
   } satisfies OptionSpec<number>,
-  'chaos-interval-ms': integer('try to fail every so many ms', 10, CHAOS_MS_MAX, 1_000),
+  'chaos-interval-ms': integer('set the fault injection interval in ms', 10, CHAOS_MS_MAX, 1_000),
   'chaos-down-ms': integer('keep a failed role down for this many ms', 1, CHAOS_MS_MAX, 1_000),
   'chaos-roles': parsed<readonly PaxosRole[]>(
     `let these roles fail, a list of ${PAXOS_ROLES.join(', ')}`,
@@ -314,7 +323,13 @@ export const OPTION_TABLE = {
     parseRoles,
     ['acceptor'],
   ),
-  'chaos-seed': integer('repeat the random failures of this seed', 0, 2 ** 32 - 1, undefined, 'random'),
+  'chaos-seed': integer(
+    'seed the random failures, to make them reproducible',
+    0,
+    2 ** 32 - 1,
+    undefined,
+    'random',
+  ),
 } as const;
 
 export type OptionName = keyof typeof OPTION_TABLE;

@@ -209,7 +209,7 @@ function partOf(ms: number, parts: number, msMax: number): number {
 function required<N extends OptionName>(values: Values, name: N): NonNullable<Values[N]> {
   const value = values[name];
   if (value === undefined || value === null) {
-    throw badUsage(`--${name} is missing: ${OPTION_TABLE[name].allowed}; kvd --help explains it`);
+    throw badUsage(`--${name} is missing: ${OPTION_TABLE[name].allowed}; see kvd --help`);
   }
   return value;
 }

@@ -11,7 +11,7 @@ async function listenAddressOf(
   flags: readonly string[],
 ): Promise<{ readonly where: HostPort; readonly hasTls: boolean }> {
   const parsed = await parseCommandLine(flags, process.env, '');
-  if (parsed.type === 'print') throw new Error('kvd was only asked for its help or version');
+  if (parsed.type === 'print') throw new Error('kvd was started with --help or --version');
   const { listen, address, tls } = parsed.options;
   if (listen === null && address === null) throw new Error('neither KVD_LISTEN nor an address is given');
   const where = listen ?? parseAddress(address ?? '');

@@ -28,7 +28,7 @@ export function exitOnFault(log: DaemonLog): void {
   const onFault = (error: unknown): void => {
     const fault = error instanceof Error ? error : new Error(String(error));
     log.logger.fatal({ event: 'internal-error', reason: fault.message }, `internal error: ${fault.message}`);
-    log.logger.debug({ event: 'internal-error', stack: fault.stack }, 'its stack');
+    log.logger.debug({ event: 'internal-error', stack: fault.stack }, 'stack trace of the internal error');
     log.flush();
     process.exit(EXIT.internal);
   };

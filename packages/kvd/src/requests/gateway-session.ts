@@ -93,7 +93,7 @@ export class OwnSession {
     this.#opening ??= this.#openSession();
     let endWait = (): void => undefined;
     const givenUp = new Promise<Response>((resolve) => {
-      const giveUp = (): void => resolve(notDone('no leader took the request in time'));
+      const giveUp = (): void => resolve(notDone('no leader accepted the request in time'));
       const timer = setTimeout(giveUp, timeoutMs);
       const unwatch = whenGone(client, giveUp);
       endWait = () => {

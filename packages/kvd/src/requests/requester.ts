@@ -11,7 +11,7 @@ import { OwnSession } from './gateway-session.js';
 import { whenGone } from './client-disconnect.js';
 
 const GONE = errorResponse('KVD_OUTCOME_UNKNOWN', 'the client closed the connection');
-const STOPPED = errorResponse('KVD_OUTCOME_UNKNOWN', 'this replica stopped before the answer was known');
+const STOPPED = errorResponse('KVD_OUTCOME_UNKNOWN', 'this replica stopped before the outcome was known');
 /** How long after its deadline a request may still get a response. */
 const GRACE_MS = 2_000;
 
@@ -76,5 +76,5 @@ export class Requester implements ReplySink {
 
 function unanswered(request: Request): Response {
   const code = isChange(request) ? 'KVD_OUTCOME_UNKNOWN' : 'KVD_TIMEOUT';
-  return errorResponse(code, `no answer within ${request.timeoutMs} ms`);
+  return errorResponse(code, `no response within ${request.timeoutMs} ms`);
 }

@@ -1,7 +1,7 @@
 /**
  * Opens the data directory, and determines from it and from the options this replica's identity and its peers. Maps
  * errors to exit codes, and warns about everything that was quarantined. The layout of the directory and the detection
- * of corruption are in @kvd/store.
+ * of corruption are in @kvd/directory.
  */
 import { isIP } from 'node:net';
 import { openDirectory, type OpenedDirectory } from '@kvd/directory';
@@ -83,7 +83,7 @@ export async function openDataDirectory(
       { what },
       `replica ${replicaId}, ${options.dataDirectory}: ${what}`,
     );
-  startupListener.step = 'looks for the cluster that it joins';
+  startupListener.step = 'is looking for the cluster to join';
   if (opened.isNew) trace.event('info', 'directory-formatted', { ...opened.identity });
   try {
     return await resolveMembership(opened, options, trace, certificates);
@@ -122,7 +122,7 @@ async function resolveMembership(
     trace.event('info', 'cluster-found', { ...cluster });
     const namesake = cluster.members.find((each) => each.id === id);
     if (namesake?.connected && namesake.incarnation !== identity.incarnation) {
-      const reason = 'another running process has the number of this replica and is a member';
+      const reason = 'another running process is already a member with the id of this replica';
       trace.event('warn', 'number-in-use', { ...namesake, reason });
     }
   }
@@ -149,10 +149,10 @@ function ownAddress(
   );
   const found = address ?? named ?? (listen === null ? founded : undefined);
   if (found !== undefined) return found;
-  const why = founded === undefined ? 'no known configuration has it' : 'it had no port so far';
+  const why = founded === undefined ? 'no known configuration contains it' : 'it has not had a port before';
   throw new StartError(
     EXIT.badUsage,
-    `the address of replica ${id} is not known, because ${why}: give --advertise`,
+    `the address of replica ${id} is not known, because ${why}: specify --advertise`,
   );
 }
 
@@ -163,7 +163,7 @@ function warnOfIgnored(options: KvdOptions, present: Configuration | undefined, 
     const value = option === 'alpha' ? present?.alpha : present?.acceptQuorum;
     if (value === given) continue;
     const has = value === undefined ? '' : `, and this one has ${value === 0 ? 'a majority' : value}`;
-    const reason = `--${option} ${given} is ignored: it counts only when a cluster is founded${has}`;
+    const reason = `--${option} ${given} is ignored: it takes effect only when a cluster is founded${has}`;
     warnLoudly(trace, 'option-ignored', { option, given, reason }, `replica ${options.id}: ${reason}`);
   }
 }
@@ -175,7 +175,7 @@ function warnOfIgnored(options: KvdOptions, present: Configuration | undefined, 
 function warnOfOldAddress({ id, address, listen }: KvdOptions, kept: string, trace: Trace): void {
   const bound = addressIn(listen);
   if (address !== null || bound === null || bound === kept || isIP(parseAddress(kept).host) === 0) return;
-  const reason = `others go on looking for it at ${kept}: if it has moved, give --advertise ${bound}`;
+  const reason = `peers and clients still connect to it at ${kept}: if it has moved, specify --advertise ${bound}`;
   warnLoudly(trace, 'address-kept', { address: kept, reason }, `replica ${id}: ${reason}`);
 }
 

@@ -60,11 +60,11 @@ export class DirectoryMarkers {
     const what = `replica ${id} founded cluster ${own} on an empty directory, but it is a member of cluster ${clusterId}`;
     if (revision === 0 && !needsToken) {
       this.#writeMarker(() => this.#directory.leaveCluster(what));
-      this.#ports.giveUp(`${what}: it joins that again`, EXIT.removed);
+      this.#ports.giveUp(`${what}: rejoining that cluster`, EXIT.removed);
       return true;
     }
     const path = this.#ports.dataDirectory;
-    const message = `${what}. What was written here since is in ${path}, and the others do not have it. To be their member again, move ${path} away and start with --join ${others.join()}. To go on with what is here, delete ${path}/removed and start at another address than ${address}`;
+    const message = `${what}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with --join ${others.join()}. To keep using this data instead, delete ${path}/removed and start on an address other than ${address}`;
     this.#writeMarker(() => this.#directory.noteRemoved(message));
     this.#ports.giveUp(message, EXIT.removed);
     return false;

@@ -15,7 +15,10 @@ export class EphemeralData {
     this.#directory = directory;
     this.#mark = path.join(directory, 'ephemeral');
     if (existsSync(path.join(directory, 'identity.json')) && !existsSync(this.#mark))
-      throw new StartError(EXIT.badUsage, `--ephemeral: ${directory} holds data that is to be kept`);
+      throw new StartError(
+        EXIT.badUsage,
+        `--ephemeral: ${directory} already contains data that is not ephemeral`,
+      );
   }
 
   /** To be called once the directory exists. */

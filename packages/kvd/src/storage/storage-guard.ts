@@ -79,7 +79,7 @@ export class StorageGuard {
     const reason =
       'the data directory is an older copy of itself, or a copy of it was in use: peers know of newer writes';
     this.#ports.condemnLog(reason);
-    this.#giveUp(`${reason}; the next start sets it aside and learns everything from the peers`);
+    this.#giveUp(`${reason}; the next start quarantines it and resyncs from the peers`);
   }
 
   /** Called with the error of a store before the replica handles it. */

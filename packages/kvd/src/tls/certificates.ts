@@ -107,7 +107,7 @@ export class Certificates implements PeerTls {
     const nowMs = Date.now();
     this.#certified.endWhere((certificate) => {
       if (!isTrusted(certificate, this.#credentials.authorities, nowMs))
-        return 'the CA of its certificate is trusted no more';
+        return 'the CA of its certificate is no longer trusted';
       return this.whyRevoked(certificate);
     });
   }
@@ -130,7 +130,7 @@ export class Certificates implements PeerTls {
         trace,
         'tls-certificate-bad',
         { reason },
-        `replica ${replicaId}: others refuse it: ${reason}`,
+        `replica ${replicaId}: peers and clients will reject its certificate: ${reason}`,
       );
     this.#timer = setInterval(() => void this.#poll(), POLL_MS);
     this.#timer.unref();
@@ -153,7 +153,7 @@ export class Certificates implements PeerTls {
 
   whyNoReplica(socket: TLSSocket, address: string): string | null {
     const certificate = socket.getPeerX509Certificate();
-    if (certificate === undefined) return 'it shows no certificate';
+    if (certificate === undefined) return 'it presented no certificate';
     if (!socket.authorized) return whyUntrusted(String(socket.authorizationError));
     this.follow(socket);
     return this.whyRevoked(certificate) ?? whyNotOfReplica(certificate, parseAddress(address).host);

@@ -45,7 +45,7 @@ export function parseCredentials(pems: Pems, paths: TlsPaths): Credentials {
   try {
     belongs = own.checkPrivateKey(createPrivateKey(pems.key));
   } catch {
-    throw new Error(`--tls-key: ${paths.key} holds no private key in PEM without a password`);
+    throw new Error(`--tls-key: ${paths.key} contains no unencrypted private key in PEM format`);
   }
   if (!belongs) throw new Error(`--tls-key: ${paths.key} is not the key of the certificate in ${paths.cert}`);
   return { pems, chain: [own, ...between], authorities };
@@ -58,7 +58,7 @@ function readCertificates(part: 'cert' | 'ca', pems: Pems, paths: TlsPaths): X50
   } catch {
     // The error below covers that.
   }
-  throw new Error(`--tls-${part}: ${paths[part]} holds no certificate in PEM`);
+  throw new Error(`--tls-${part}: ${paths[part]} contains no certificate in PEM format`);
 }
 
 /** Returns the problems that make others reject this replica's certificate when it advertises `host`. */
@@ -74,7 +74,7 @@ export function certificateProblemsOf(
   if (nowMs >= endsMs) add('dates', `the certificate expired at ${new Date(endsMs).toISOString()}`);
   else if (nowMs < startsMs)
     add('dates', `the certificate is not valid before ${new Date(startsMs).toISOString()}`);
-  if (issuerOf(credentials) === null) add('issuer', 'the certificate is not of the CA in --tls-ca');
+  if (issuerOf(credentials) === null) add('issuer', 'the certificate was not issued by the CA in --tls-ca');
   if (!isForServers(own) || !isForClients(own))
     add('purpose', 'the certificate must be for servers and for clients (extended key usage)');
   if (!namesHost(own, host)) add('host', notNamed(own, host));

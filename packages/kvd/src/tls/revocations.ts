@@ -32,7 +32,7 @@ export function readRevocations(pem: string, authorities: readonly X509Certifica
   const lists = [...pem.matchAll(PEM)].map(([, body = '']) =>
     readList(Buffer.from(body, 'base64'), authorities),
   );
-  if (lists.length === 0) throw new Error('it holds no list of revoked certificates in PEM');
+  if (lists.length === 0) throw new Error('it contains no certificate revocation list in PEM format');
   return {
     nextMs: Math.min(...lists.map(({ nextMs }) => nextMs)),
     has: (certificate) =>
@@ -62,7 +62,7 @@ function readList(der: Buffer, authorities: readonly X509Certificate[]): List {
 function hasSigned({ publicKey }: X509Certificate, crl: CertificateList): boolean {
   const hash = HASHES[crl.signatureAlgorithm.algorithm];
   if (hash === undefined || crl.tbsCertListRaw === undefined)
-    throw new Error('it is signed in a way that kvd does not know');
+    throw new Error('its signature algorithm is not supported');
   return verify(hash, Buffer.from(crl.tbsCertListRaw), publicKey, Buffer.from(crl.signature));
 }
 

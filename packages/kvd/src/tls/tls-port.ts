@@ -12,7 +12,10 @@ import type { Pems } from './credentials.js';
 
 /** The first byte of a TLS handshake (RFC 8446, 5.1). No HTTP request begins with it. */
 const HANDSHAKE = 0x16;
-/** The error message for a plaintext connection when TLS is required. */
+/**
+ * The error message for a plaintext connection when TLS is required. It must not change: replicas of other releases
+ * match it (insecure-members.ts).
+ */
 export const ONLY_TLS = 'this port takes only TLS';
 /** Each address that connects without TLS is logged once, up to this many addresses. */
 const LOGGED_ADDRESSES_MAX = 1_000;
@@ -93,7 +96,7 @@ export class TlsPort {
       if (this.#options.certificates.settings.clients === 'optional') return null;
       return new KvdError(
         'KVD_UNAUTHENTICATED',
-        'clients must show a certificate here (--tls-cert, --tls-key)',
+        'this replica requires a client certificate (--tls-cert, --tls-key)',
       );
     }
     const revoked = this.#options.certificates.whyRevoked(certificate);

@@ -124,7 +124,7 @@ export function anonymousStatus(status: ReplicaStatus, mayJoin: boolean): HttpRe
 
 export function anonymousMetrics({ id, ready }: ReplicaStatus): HttpResponse {
   return metricsResponse(
-    `# HELP kvd_ready 1 when linearizable requests can be answered. Other metrics need a valid token.
+    `# HELP kvd_ready 1 if linearizable requests can be served. Other metrics need a valid token.
 # TYPE kvd_ready gauge
 kvd_ready{replica="${id}"} ${ready ? 1 : 0}
 `,
@@ -152,7 +152,7 @@ export function readinessResponse(status: ReplicaStatus, info: DaemonInfo): Http
   if (status.needsToken) return httpErrorResponse('KVD_UNAVAILABLE', 'not ready');
   if (status.ready) return httpErrorResponse('KVD_UNAVAILABLE', catchingUp ?? '');
   const why =
-    status.leader === 0 ? 'no leader is known' : `the leader, replica ${status.leader}, does not answer`;
+    status.leader === 0 ? 'no leader is known' : `the leader, replica ${status.leader}, is not responding`;
   return httpErrorResponse('KVD_UNAVAILABLE', status.reason === '' ? why : status.reason);
 }
 

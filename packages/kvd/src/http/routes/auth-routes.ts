@@ -74,7 +74,7 @@ function readOne(body: JsonObject): Mutation {
   if (body.has('update')) return readUpdate(new JsonObject(body.take('update'), 'update'));
   if (body.has('revoke')) return { type: 'token-revoke', name: readText(body, 'revoke') };
   if (body.take('disable') === true) return { type: 'auth-disable' };
-  return refuseAt('request', 'has none of enable, disable, create, update, rotate, revoke');
+  return refuseAt('request', 'must contain one of enable, disable, create, update, rotate, revoke');
 }
 
 function readNamed(body: JsonObject, field: string): { readonly name: string; readonly token: TokenId } {
@@ -151,7 +151,7 @@ function readRange(fields: JsonObject): RangeGrant {
   const [from, to] = [fields.bytes('from'), fields.bytes('to')];
   fields.end('access, from, to');
   if (to.length > 0 && Buffer.compare(from, to) >= 0)
-    return refuseAt(fields.at('to'), "must come after from; '' is for no end");
+    return refuseAt(fields.at('to'), "must be greater than from, or '' for no upper bound");
   return { access, from, to };
 }
 
@@ -165,7 +165,7 @@ function readText(fields: JsonObject, name: string): string {
 }
 
 function asText(text: unknown, path: string): string {
-  return typeof text === 'string' ? text : refuseAt(path, 'must be text');
+  return typeof text === 'string' ? text : refuseAt(path, 'must be a string');
 }
 
 function readId(fields: JsonObject): TokenId {

@@ -41,7 +41,7 @@ export async function appendEntry(call: Call): Promise<HttpResponse> {
   const success = [{ type: 'append', journal, value }] as const;
   return mutate({ type: 'txn', compares: [], success, failure: [] }, (result) => {
     const [first] = result.type === 'txn' ? result.results : [];
-    if (first?.type !== 'appended') throw new Error(`an append was answered with "${first?.type}"`);
+    if (first?.type !== 'appended') throw new Error(`unexpected response to an append: "${first?.type}"`);
     return jsonResponse(200, { index: first.index });
   });
 }
@@ -62,7 +62,7 @@ export async function readEntries(call: Call, watches: WatchStreams): Promise<vo
   const params = { request, limit, follow: query.flag('follow'), details: query.flag('details') };
   // HTTP/1.0 does not support streaming responses.
   if (params.follow && (call.request.method === 'HEAD' || call.request.httpVersionMinor === 0))
-    throw bad('follow needs GET and HTTP/1.1');
+    throw bad('follow requires GET and HTTP/1.1');
   if (params.follow) watches.enter(call);
   const first = await call.read('journal', request, call.request.socket);
   const lines: Lines = () => linesOf(pagesOf(watches, call, params, first), params, first.last);

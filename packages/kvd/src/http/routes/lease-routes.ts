@@ -28,7 +28,7 @@ export async function grantLease(call: Call): Promise<HttpResponse> {
 function readLeaseId(fields: JsonObject): bigint {
   const given = fields.take('lease');
   const lease = typeof given === 'string' ? parseLease(given) : null;
-  if (lease === null) return refuseAt('lease', 'must be a number from 1 to 2^53 - 1, as text');
+  if (lease === null) return refuseAt('lease', 'must be an integer from 1 to 2^53 - 1, as a string');
   return BigInt(lease);
 }
 
@@ -57,7 +57,7 @@ export async function showLease(call: Call): Promise<HttpResponse> {
   const { leases, more } = await readLeases(call, id, 0);
   const [lease] = leases;
   if (lease === undefined) {
-    const message = `lease ${id} has expired, was revoked or never was`;
+    const message = `lease ${id} has expired, was revoked or never existed`;
     throw new KvdError('KVD_LEASE_NOT_FOUND', message);
   }
   return jsonResponse(200, { ...leaseJson(lease, true), ...(more ? { more } : {}) });

@@ -68,7 +68,7 @@ export class LogStreams {
     const { ask, held, kept, readers } = this.ports;
     const state = requireState(this.ports.state);
     if (this.#open >= READERS_MAX)
-      throw new KvdError('KVD_OVERLOADED', `more than ${READERS_MAX} read the log of this replica`);
+      throw new KvdError('KVD_OVERLOADED', `too many concurrent log readers (limit: ${READERS_MAX})`);
     // Like every read, this is rejected while the state may be corrupt.
     expectResponse(await ask({ ...MINIMAL_READ, timeoutMs: LEADER_CHECK_TIMEOUT_MS }), 'page');
     const firstSlot = from ?? state.durable.slot + 1;

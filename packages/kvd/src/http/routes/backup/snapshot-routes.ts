@@ -65,7 +65,7 @@ export class SnapshotStreams {
     const { response, timeoutMs } = call;
     const state = requireState(this.ports.state);
     if (this.#open >= SNAPSHOTS_MAX)
-      throw new KvdError('KVD_OVERLOADED', `more than ${SNAPSHOTS_MAX} snapshots at once`);
+      throw new KvdError('KVD_OVERLOADED', `too many concurrent snapshots (limit: ${SNAPSHOTS_MAX})`);
     this.#open += 1;
     response.once('close', () => {
       this.#open -= 1;
@@ -93,7 +93,7 @@ export class SnapshotStreams {
     );
     while (state.durableThrough < report.chosenThrough) {
       if (performance.now() > deadline) {
-        const message = `this replica is at slot ${state.durableThrough}, the cluster at ${report.chosenThrough}; ask another one, or for a stale snapshot`;
+        const message = `this replica is at slot ${state.durableThrough}, the cluster at ${report.chosenThrough}; use another replica, or request a stale snapshot`;
         throw new KvdError('KVD_TIMEOUT', message);
       }
       await sleep(POLL_MS);

@@ -27,7 +27,7 @@ export class LiveStreams {
   /** Streams events until either side closes the stream. The caller has checked the permissions. */
   serve({ response, token }: Call): void {
     if (this.hub.watchers >= STREAMS_MAX)
-      throw new KvdError('KVD_OVERLOADED', `more than ${STREAMS_MAX} watch this replica at work`);
+      throw new KvdError('KVD_OVERLOADED', `too many concurrent live streams (limit: ${STREAMS_MAX})`);
     response.writeHead(200, EVENT_STREAM_HEADERS);
     const stream = new LiveStream(response, this.replicaId);
     const authTimer = setInterval(() => void this.#reauthorize(stream, token), REAUTHORIZE_MS);

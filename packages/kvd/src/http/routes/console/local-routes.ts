@@ -93,7 +93,7 @@ export class LocalRoutes {
   isThereFor({ response }: Call): boolean {
     if (this.parts.isReachable()) return false;
     if (isThirdPartyRequest(response))
-      throw new KvdError('KVD_FORBIDDEN', 'only pages that a replica serves may break it');
+      throw new KvdError('KVD_FORBIDDEN', 'only pages served by a replica may inject faults');
     return true;
   }
 
@@ -150,7 +150,7 @@ export class LocalRoutes {
   /** The drill is killed when the client disconnects. */
   #runDrill(response: ServerResponse, { drill: name, seconds }: v.InferOutput<typeof DRILL>): void {
     if (this.#drills.size >= DRILLS_MAX)
-      throw new KvdError('KVD_OVERLOADED', 'another drill runs: wait until it has ended');
+      throw new KvdError('KVD_OVERLOADED', 'another drill is running: wait until it has finished');
     const drill = this.parts.cluster.run('drill', 'run', name, '--duration', String(seconds));
     this.#drills.add(drill);
     response.writeHead(200, { ...COMMON_HEADERS, 'Content-Type': 'application/x-ndjson' });

@@ -47,7 +47,10 @@ export class SlotRoutes {
         throw bad('operation must be the id of an operation, SESSION.NUMBER');
       const slot = await reader.slotWith(operation, newest, status().cutThrough + 1);
       if (slot === null)
-        throw new KvdError('KVD_NOT_FOUND', `the log has no operation ${operation}, or no longer`);
+        throw new KvdError(
+          'KVD_NOT_FOUND',
+          `operation ${operation} is not in the log, or was truncated from it`,
+        );
       return this.#describe(slot, slot);
     }
     const key = query.bytes('key');
@@ -109,7 +112,7 @@ async function newestChange(call: Call, key: Uint8Array): Promise<number> {
   const back = await call.read('history', { type: 'history-back', ...rangeOfKey(key), before, limit: 1 });
   const [last] = back.revisions;
   if (last !== undefined) return last.revision;
-  throw new KvdError('KVD_NOT_FOUND', 'there is no such key, and the history has nothing about it');
+  throw new KvdError('KVD_NOT_FOUND', 'key not found, neither in the current state nor in the history');
 }
 
 /**
@@ -125,7 +128,7 @@ async function historyOf(
   const page = await call.read('history', { type: 'history', ...all, start, limit: 1 });
   const [done] = page.revisions;
   if (done?.revision !== revision)
-    throw new KvdError('KVD_NOT_FOUND', `the history has nothing about revision ${revision}`);
+    throw new KvdError('KVD_NOT_FOUND', `revision ${revision} is not in the history`);
   const { time, ...who } = noteJson(done.note);
   const commands = done.events.slice(0, COMMANDS_SHOWN).map((event) => {
     const key = event.type === 'put' ? event.entry.key : event.key;

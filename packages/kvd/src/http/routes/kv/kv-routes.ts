@@ -23,10 +23,7 @@ function decodeKey(rawKey: string): Uint8Array {
     throw bad('the key is empty; for the keys "." and ".." use /v1/kv?key=..');
   }
   if (key.length > KEY_BYTES_MAX) {
-    throw new KvdError(
-      'KVD_TOO_LARGE',
-      `the key has ${key.length} bytes; at most ${KEY_BYTES_MAX} are possible`,
-    );
+    throw new KvdError('KVD_TOO_LARGE', `the key has ${key.length} bytes; the limit is ${KEY_BYTES_MAX}`);
   }
   return key;
 }
@@ -38,7 +35,7 @@ export async function putKey(call: Call): Promise<HttpResponse> {
   const condition = readCondition(query);
   const lease = query.lease();
   const keepLease = query.flag('keep_lease');
-  if (keepLease && lease !== 0) throw bad('lease and keep_lease exclude each other');
+  if (keepLease && lease !== 0) throw bad('lease and keep_lease are mutually exclusive');
   const mutate = readMutation(call);
   const value = await call.body(VALUE_BYTES_MAX);
   if (condition === null && lease === 0 && !keepLease) return mutate({ type: 'put', key, value });
@@ -85,7 +82,7 @@ export async function deletePrefix(call: Call): Promise<HttpResponse> {
   }
   if (idempotencyKeyOf(call.request) !== undefined) {
     // A retry would delete the next batch of keys.
-    throw bad('a DELETE with a limit takes no Idempotency-Key: send it again until "more" is false');
+    throw bad('a DELETE with a limit cannot have an Idempotency-Key: repeat it until "more" is false');
   }
   const { next } = await call.read(
     'page',
@@ -99,7 +96,7 @@ export async function deletePrefix(call: Call): Promise<HttpResponse> {
 
 const TOO_MANY_KEYS =
   'more than 100,000 keys or 64 MiB have this prefix, and nothing was deleted. &limit=10000 deletes the first 10,000 ' +
-  'of them; repeat it until the answer says "more":false';
+  'of them; repeat it until the response has "more":false';
 
 export async function getKey(call: Call): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
@@ -112,7 +109,10 @@ export async function getKey(call: Call): Promise<HttpResponse> {
     'entry',
   );
   if (entry !== null) return entryResponse(entry);
-  return httpErrorResponse('KVD_NOT_FOUND', `there ${revision === 0 ? 'is' : 'was'} no such key`);
+  return httpErrorResponse(
+    'KVD_NOT_FOUND',
+    revision === 0 ? 'key not found' : 'key not found at that revision',
+  );
 }
 
 function entryResponse(entry: Entry): HttpResponse {
@@ -135,7 +135,7 @@ function readCondition(query: Query): Revision | null {
   const revision = query.wholeNumber('if_revision', 0);
   if (!query.flag('if_absent')) return revision ?? null;
   if (revision !== undefined) {
-    throw bad('if_absent and if_revision exclude each other');
+    throw bad('if_absent and if_revision are mutually exclusive');
   }
   return 0;
 }
@@ -153,6 +153,6 @@ function conditionalResponse(
 ): HttpResponse {
   if (result.type !== 'txn') return jsonResponse(200, resultJson(result));
   if (result.succeeded) return jsonResponse(200, toJson(result));
-  const why = condition === 0 ? 'the key exists' : `the key was not last changed by revision ${condition}`;
+  const why = condition === 0 ? 'the key already exists' : `the mod revision of the key is not ${condition}`;
   return httpErrorResponse('KVD_CONDITION_FALSE', why);
 }

@@ -36,7 +36,8 @@ export async function findRevisions(call: Call): Promise<void> {
  */
 export async function revisionAt(call: Call, time: string, isBefore = false): Promise<Revision> {
   const atMs = /(Z|[+-]\d\d:?\d\d)$/.test(time) ? parseTime(time) : null;
-  if (atMs === null) throw bad(`${JSON.stringify(time)} is no time such as 2026-01-31T12:00:00Z`);
+  if (atMs === null)
+    throw bad(`invalid time ${JSON.stringify(time)}: expected a time such as 2026-01-31T12:00:00Z`);
   const found = await call.read('revision-at', {
     type: 'revision-at',
     nowMs: 0,

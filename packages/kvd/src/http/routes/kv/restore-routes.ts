@@ -56,7 +56,7 @@ async function readParams(call: Call): Promise<RestoreParams> {
   const range = rangeOf(fields);
   const at = fields.has('at') ? fields.take('at') : undefined;
   if (at !== undefined && (typeof at !== 'string' || fields.has('revision')))
-    refuseAt('at', 'must be a time such as 2026-01-31T12:00:00Z, and goes without revision');
+    refuseAt('at', 'must be a time such as 2026-01-31T12:00:00Z, and cannot be combined with revision');
   const revision = typeof at === 'string' ? await revisionAt(call, at) : fields.wholeNumber('revision');
   if (revision === 0) refuseAt('revision', 'must be 1 or more');
   const ifUnchangedSince = fields.has('ifUnchangedSince') ? fields.wholeNumber('ifUnchangedSince') : 0;
@@ -66,7 +66,7 @@ async function readParams(call: Call): Promise<RestoreParams> {
 }
 
 function rangeOf(fields: JsonObject): KeyRange {
-  if (fields.hasBytes('key') && fields.hasBytes('prefix')) refuseAt('key', 'goes without prefix');
+  if (fields.hasBytes('key') && fields.hasBytes('prefix')) refuseAt('key', 'cannot be combined with prefix');
   if (!fields.hasBytes('key')) {
     const prefix = fields.bytes('prefix');
     return { from: prefix, to: prefixEnd(prefix) };
@@ -151,7 +151,7 @@ async function change(
 ): Promise<HttpResponse> {
   // Without ifUnchangedSince, a retry would compute a different plan, and therefore a different transaction.
   if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0))
-    throw bad('an Idempotency-Key needs ifUnchangedSince, and goes without parts');
+    throw bad('an Idempotency-Key requires ifUnchangedSince, and cannot be combined with parts');
   const mutate = readMutation(call, (given) => given || restoreReason(wanted));
   const refusal = async (): Promise<HttpResponse | null> => {
     const changed = await changedSince(since, keysChanged(call, range, since));
@@ -186,6 +186,6 @@ function afterParts(answer: HttpResponse, transactions: number): HttpResponse {
   const { code, message } = JSON.parse(answer.body.toString()) as { code: 'KVD_INTERNAL'; message: string };
   return httpErrorResponse(
     code,
-    `${message}; ${transactions} transactions were done before: send the request again for the rest`,
+    `${message}; ${transactions} transactions were already applied: repeat the request to restore the rest`,
   );
 }

@@ -61,7 +61,7 @@ function readSearch(call: Call): SearchParams {
     'consistency',
   );
   const text = query.bytes('text');
-  if (text === undefined || text.length === 0) throw bad('there is no text to search for');
+  if (text === undefined || text.length === 0) throw bad('the text parameter is missing or empty');
   const ignoresCase = query.flag('ignore_case');
   const bytesMax = ignoresCase ? IGNORE_CASE_BYTES_MAX : TEXT_BYTES_MAX;
   if (text.length > bytesMax) refuseAt('text', `must have at most ${bytesMax} bytes`);
@@ -93,7 +93,7 @@ function wordsIn(text: Uint8Array): Uint8Array[] {
     if (end > start) words.push(text.subarray(start, end));
     start = end + 1;
   }
-  if (words.length === 0 || words.length > WORDS_MAX) throw bad(`a search takes 1 to ${WORDS_MAX} words`);
+  if (words.length === 0 || words.length > WORDS_MAX) throw bad(`a search must have 1 to ${WORDS_MAX} words`);
   return words;
 }
 

@@ -22,7 +22,7 @@ export function finderOf(wanted: Uint8Array, ignoreCase: boolean): Find {
       return start < 0 ? null : { start, end: start + wanted.length };
     };
   }
-  if (!isUtf8(wanted)) throw bad('ignore_case needs a text in UTF-8');
+  if (!isUtf8(wanted)) throw bad('ignore_case requires UTF-8 text');
   const pattern = asBuffer(wanted)
     .toString('utf8')
     .replaceAll(/[\\^$.*+?()[\]{}|/]/g, String.raw`\$&`);

@@ -23,6 +23,6 @@ export async function postOutcome(call: Call): Promise<HttpResponse> {
   fields.end('operation or idempotencyKey');
   if (idempotencyKey !== null) return sendIdempotent(call, { type: 'keyed-outcome', idempotencyKey });
   const id = typeof operation === 'string' ? parseOperationId(operation) : null;
-  if (id === null) refuseAt('operation', 'must be SESSION.NUMBER, or there must be an idempotencyKey');
+  if (id === null) refuseAt('operation', 'must be SESSION.NUMBER, unless idempotencyKey is specified');
   return sendIdempotent(call, { type: 'outcome', ...id });
 }

@@ -55,7 +55,7 @@ export class WatchStreams {
    */
   enter({ token, response }: Call): void {
     if (!this.#open.hasRoom(token))
-      throw new KvdError('KVD_OVERLOADED', `more than ${this.#open.max} watches over HTTP at once`);
+      throw new KvdError('KVD_OVERLOADED', `too many concurrent HTTP watches (limit: ${this.#open.max})`);
     response.once('close', this.#open.take(token));
   }
 
@@ -155,7 +155,7 @@ class WatchStream implements WatchSink {
 
 function progressText({ revision, behind }: ProgressMessage): string {
   const sent = `everything up to revision ${revision} was sent`;
-  return behind ? `${sent}, and more waits for the client to read` : sent;
+  return behind ? `${sent}, and more is pending until the client has read it` : sent;
 }
 
 function eventsText({ events, more }: EventsMessage): string {
@@ -177,7 +177,7 @@ function readWatch(call: Call): WatchRequest {
   const query = call.query('key', 'prefix', 'from', 'to', 'from_revision', 'previous');
   const range = query.keyOrRange();
   if (range.from.length > KEY_BYTES_MAX) {
-    const message = `the range begins with ${range.from.length} bytes; a key has at most ${KEY_BYTES_MAX}`;
+    const message = `the start of the range has ${range.from.length} bytes; the limit for a key is ${KEY_BYTES_MAX}`;
     throw new KvdError('KVD_TOO_LARGE', message);
   }
   const requestedRevision = query.wholeNumber('from_revision') ?? 0;

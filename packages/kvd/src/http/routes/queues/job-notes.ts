@@ -99,5 +99,9 @@ async function putUnlessChanged(
   };
   if (await queue.commit({ ...change, compares: [...change.compares, asRead] }))
     return jsonResponse(200, { id });
-  throw new KvdError('KVD_UNAVAILABLE', `job '${id}' has changed meanwhile; send it again`, 'not-done');
+  throw new KvdError(
+    'KVD_UNAVAILABLE',
+    `job '${id}' was modified concurrently; retry the request`,
+    'not-done',
+  );
 }

@@ -82,7 +82,7 @@ export class QueueCall {
   async change(command: Mutation): Promise<Success> {
     const response = await send(this.call, command);
     if (response.type === 'error') throw new KvdError(response.code, response.message, response.outcome);
-    if (response.type !== 'result') throw new Error(`a mutation was answered with "${response.type}"`);
+    if (response.type !== 'result') throw new Error(`unexpected response to a write: "${response.type}"`);
     if (response.result.type === 'error') throw new KvdError(response.result.code, response.result.message);
     return response.result;
   }

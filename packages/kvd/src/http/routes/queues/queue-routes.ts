@@ -74,10 +74,7 @@ const routeBy =
     const handler = named(queue.path) ?? named(['ID', ...queue.path.slice(1)]);
     if (handler !== undefined) return handler(queue);
     const known = Object.keys(handlers).join(', ');
-    return httpErrorResponse(
-      'KVD_NOT_FOUND',
-      `there is no such path; behind the name of a queue there are ${known}`,
-    );
+    return httpErrorResponse('KVD_NOT_FOUND', `no such path; the routes below a queue name are ${known}`);
   };
 
 export const queueRoute = routeBy(QUEUES);
@@ -90,14 +87,14 @@ async function getJob(queue: QueueCall): Promise<HttpResponse> {
   if (jobs[0] !== undefined) return rawJsonResponse(jobJson(jobs[0]));
   return next === null
     ? queue.notFound('job')
-    : httpErrorResponse('KVD_TIMEOUT', `job '${queue.id}' has not ended yet`);
+    : httpErrorResponse('KVD_TIMEOUT', `job '${queue.id}' has not finished yet`);
 }
 
 async function listJobs(queue: QueueCall): Promise<void> {
   const query = queue.query('state', 'limit', 'consistency');
   const state = query.name('state') as JobState | undefined;
   if (state !== undefined && !LISTED_STATES.includes(state))
-    throw new KvdError('KVD_BAD_REQUEST', `state is one of ${LISTED_STATES.join(', ')}`);
+    throw new KvdError('KVD_BAD_REQUEST', `state must be one of ${LISTED_STATES.join(', ')}`);
   const [most, consistency] = [query.limit() || Number.POSITIVE_INFINITY, query.consistency()];
   const { revision } = await queue.ask({ consistency });
   await sendJsonLines(queue.call, revision, async function* lines() {
@@ -139,7 +136,7 @@ function optionsIn(query: Query, names: Readonly<Record<string, keyof EnqueueOpt
   const given = Object.entries(names).flatMap(([name, option]) => {
     const value = query.bytes(name)?.toString();
     if (value === undefined) return [];
-    if (!/^-?\d{1,16}$/.test(value)) throw new KvdError('KVD_BAD_REQUEST', `${name} must be a whole number`);
+    if (!/^-?\d{1,16}$/.test(value)) throw new KvdError('KVD_BAD_REQUEST', `${name} must be an integer`);
     return [[option, Number(value)]];
   });
   return Object.fromEntries(given) as EnqueueOptions;
@@ -172,7 +169,7 @@ function limit(queue: QueueCall): Promise<HttpResponse> {
   const [jobs, perMs] = ['jobs', 'per_ms'].map((name) => query.wholeNumber(name, 1, Number.MAX_SAFE_INTEGER));
   const wanted = jobs && perMs ? { jobs, perMs } : null;
   if (wanted === null && (jobs ?? perMs))
-    throw new KvdError('KVD_BAD_REQUEST', 'jobs and per_ms go together');
+    throw new KvdError('KVD_BAD_REQUEST', 'jobs and per_ms must be specified together');
   return queue.answer(queue.keys.limit(wanted), { limit: wanted });
 }
 

@@ -122,7 +122,10 @@ async function claimedJob(queue: QueueCall, query = queue.query('claim')): Promi
   const given = query.bytes('claim')?.toString() ?? '';
   const [, claim, lease] = /^(\d{1,16})\.(\d{1,16})$/.exec(given) ?? [];
   if (lease === undefined)
-    throw new KvdError('KVD_BAD_REQUEST', 'claim must be given, as take has answered it: ?claim=12.34');
+    throw new KvdError(
+      'KVD_BAD_REQUEST',
+      'claim is missing or invalid: pass the claim that take returned, as in ?claim=12.34',
+    );
   const [job] = (await queue.ask()).jobs;
   if (job?.state !== 'running' || job.claim !== Number(claim)) throw lost(queue);
   const record = recordOf(job);
@@ -137,7 +140,10 @@ async function claimedJob(queue: QueueCall, query = queue.query('claim')): Promi
 }
 
 const lost = ({ id }: QueueCall): KvdError =>
-  new KvdError('KVD_LOCK_LOST', `job '${id}' is no longer yours: its time is over, or it was cancelled`);
+  new KvdError(
+    'KVD_LOCK_LOST',
+    `job '${id}' is no longer claimed by this worker: the claim expired, or the job was canceled`,
+  );
 
 async function end(
   queue: QueueCall,
@@ -186,7 +192,8 @@ export async function progress(queue: QueueCall): Promise<HttpResponse> {
 export async function step(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('claim', 'name');
   const name = query.bytes('name')?.toString();
-  if (name === undefined) throw new KvdError('KVD_BAD_REQUEST', 'a step has a name: &name=charge');
+  if (name === undefined)
+    throw new KvdError('KVD_BAD_REQUEST', 'the step name is missing: add it as in &name=charge');
   const result = writeJson((await queue.body()) ?? null, 'result');
   return storeStep(queue, (await claimedJob(queue, query)).job, name, result);
 }
