@@ -120,11 +120,11 @@ test('startup waits for an unresponsive disk, reports that, and exits on SIGTERM
   t.equal(await stopped.kill('SIGTERM'), 0);
 
   const waiting = new KvdProcess(t, argv);
-  const why = /has waited for its disk for \d+ s: log\/CURRENT is not read yet/;
+  const why = /has waited for its disk for \d+ s: still reading log\/CURRENT/;
   await until(async () => why.test((await http(port, 'GET', '/readyz')).text), 'the reason');
   t.equal((await http(port, 'GET', '/livez')).status, 200);
   t.match(await http(port, 'GET', '/v1/kv/a'), { status: 503, text: why });
-  t.match(waiting.stderr, /"event":"disk-waits","reason":"log\/CURRENT is not read yet"/);
+  t.match(waiting.stderr, /"event":"disk-waits","reason":"still reading log\/CURRENT"/);
   renameSync(`${current}.kept`, current);
   closeSync(openSync(pipe, 'w'));
   await waiting.ready();

@@ -219,7 +219,12 @@ test('a cluster whose membership changed since bootstrap moves to new addresses 
   t.pass('replica 3 was away, and did not know of replica 4');
   await running[2]?.kill('SIGTERM');
   const tooFew = start(4, '4', ['--peers', `1=${at(now)},4=${at(ports[0])}`]);
-  await ends(t, tooFew, 2, /founded, but the founding members given are '1=.*that it knows are 1, 3, 4/);
+  await ends(
+    t,
+    tooFew,
+    2,
+    /existing cluster, but the founding members given are '1=.*its known members are 1, 3, 4/,
+  );
   t.equal((await status(old))['role'], 'leader', 'another cluster at an old address is left alone');
   t.equal(await stranger.kill('SIGTERM'), 0);
 });

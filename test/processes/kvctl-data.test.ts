@@ -144,7 +144,7 @@ t.test('kvctl on one replica', async (t) => {
     const refused = JSON.stringify({ if: [{ key: 'a', exists: false }], then: [{ delete: { key: 'a' } }] });
     await check(t, ['txn', '-', '-o', 'json'], 1, '{"revision":6,"succeeded":false,"results":[]}\n', refused);
     for (const [input, code, message] of [
-      ['{', 4, /no JSON/],
+      ['{', 4, /not valid JSON/],
       ['{"then":[{"put":{"key":"a"}}]}', 4, /then\[0\]\.put\.value: is missing/],
       ['{"then":[{"put":{"key":"a","value":"","lease":"77"}}]}', 1, /KVD_LEASE_NOT_FOUND/],
       [
@@ -152,7 +152,7 @@ t.test('kvctl on one replica', async (t) => {
         4,
         /at most once/,
       ],
-      [`{"then":[{"add":{"key":"a","delta":"${'9'.repeat(19)}"}}]}`, 4, /64 bits/],
+      [`{"then":[{"add":{"key":"a","delta":"${'9'.repeat(19)}"}}]}`, 4, /64-bit integer/],
     ] as const) {
       const result = await check(t, ['txn', '-'], code, '', input);
       t.match(result.stderr, message);

@@ -160,7 +160,7 @@ test('a cluster of five migrates to TLS and tokens and back under load, and no c
   const client = await plainClient();
   t.equal((await client.get('count'))?.text(), String(total), 'every write was done once');
   await client.close();
-  await t.rejects(connect({ endpoints, timeoutMs: 5_000, tls }), { message: /speaks no TLS/ });
+  await t.rejects(connect({ endpoints, timeoutMs: 5_000, tls }), { message: /does not use TLS/ });
 });
 
 test('an invalid certificate is rejected with the reason, and renewed certificate files take effect without a restart', async (t) => {
@@ -236,9 +236,9 @@ test('an invalid certificate is rejected with the reason, and renewed certificat
     [
       'a foreign one',
       { ca: authority.ca, ...foreign.issue({ name: 'eve' }) },
-      /your certificate is not of a CA/,
+      /your certificate is not signed by a trusted CA/,
     ],
-    ['another CA', { ...tls, ca: foreign.ca }, /its certificate is not of a CA that is trusted here/],
+    ['another CA', { ...tls, ca: foreign.ca }, /its certificate is not signed by a trusted CA/],
     ['another host', { ...tls, serverName: 'db9' }, /its certificate is for another host: .*db9/],
   ];
   const code = 'KVD_UNAUTHENTICATED';

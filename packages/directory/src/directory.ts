@@ -51,7 +51,7 @@ export interface DirectoryRequest {
   /** Whether to keep a reserve file, whose space is released when the disk is full. Default: true. */
   readonly reserve?: boolean;
   /** How to wait for an unresponsive disk. */
-  readonly patience?: DiskWaitOptions;
+  readonly diskWait?: DiskWaitOptions;
 }
 
 export interface OpenedDirectory {
@@ -185,7 +185,7 @@ function refuseUnknownSubdirectories(disk: DirectoryDisk): void {
   if (strangers.length === 0) return;
   const [first, second, ...more] = strangers;
   const named = [first, second].filter(Boolean).join(', ') + (more.length > 0 ? ' and more' : '');
-  const message = `${disk.name} is not a replica's directory, it has other folders: ${named}; give an empty or a new one`;
+  const message = `${disk.name} is not a kvd data directory: it contains other directories (${named}); use an empty or new directory`;
   throw new DirectoryError('foreign', message);
 }
 
@@ -235,16 +235,16 @@ function checkOwner(disk: DirectoryDisk, request: DirectoryRequest, identity: Di
   if (identity.format < FORMAT_OF_LEVEL_0) {
     const what = `${disk.name} has format ${identity.format}, which no release of kvd wrote; nothing was changed`;
     const remedy =
-      'start release 0.1.0 (8ece245) on it once to convert formats 2 to 5, or give an empty directory';
+      'start release 0.1.0 (8ece245) on it once to convert formats 2 to 5, or use an empty directory';
     throw new DirectoryError('older-format', `${what}: ${remedy}`);
   }
   if (identity.format > FORMAT_VERSION) {
     const known = `formats ${FORMAT_OF_LEVEL_0} to ${FORMAT_VERSION}`;
-    const message = `${disk.name} has format ${identity.format}, this program knows ${known}`;
+    const message = `${disk.name} has format ${identity.format}, but this release supports ${known}`;
     throw new DirectoryError('newer-format', message);
   }
   if (identity.level > LEVEL) {
-    const message = `${disk.name} belongs to a cluster of level ${identity.level}, this program knows level ${LEVEL}`;
+    const message = `${disk.name} requires cluster version ${identity.level}, but this release supports only up to ${LEVEL}`;
     throw new DirectoryError('newer-format', message);
   }
   if (identity.replicaId !== request.replicaId) {
@@ -265,10 +265,10 @@ function checkFounding(
   if (given === foundingMembers(founding) || namesMembers(given, members)) return;
   const written =
     founding === ''
-      ? `${disk.name} joined a cluster that others founded`
+      ? `${disk.name} joined an existing cluster`
       : `${disk.name} belongs to a cluster founded by '${founding}'`;
   const now = members.map(({ replicaId }) => replicaId).join(', ');
-  const known = now === '' ? '' : `, and the members that it knows are ${now}`;
+  const known = now === '' ? '' : `, and its known members are ${now}`;
   const message = `${written}, but the founding members given are '${request.founding}'${known}`;
   throw new DirectoryError('founding-differs', message);
 }

@@ -88,15 +88,15 @@ const UNREACHABLE_RETRY_MS = 5_000;
  * @throws StoreError the disk failed
  */
 export async function openDirectory(path: string, request: DirectoryRequest): Promise<OpenedDirectory> {
-  const disk = new FileDisk(resolve(path), request.replicaId, request.patience);
+  const disk = new FileDisk(resolve(path), request.replicaId, request.diskWait);
   for (;;) {
     try {
-      await waitUntilDiskResponds(disk.name, disk.patience);
+      await waitUntilDiskResponds(disk.name, disk.diskWait);
       const isUnused = isEmptyAndOurs(disk.name);
       makeDirectory(disk.name);
       const opened = await openOnDisk(disk, request);
       if (isUnused) restrictToOwner(disk.name);
-      disk.patience.onWait?.(null);
+      disk.diskWait.onWait?.(null);
       return opened;
     } catch (error) {
       const { kind, message } = asStoreError(error);
@@ -104,8 +104,8 @@ export async function openDirectory(path: string, request: DirectoryRequest): Pr
         if (isFileError(error)) throw new DirectoryError('io', `${disk.name}: ${error.message}`);
         throw error;
       }
-      disk.patience.onWait?.(message);
-      await setTimeout(UNREACHABLE_RETRY_MS, undefined, { signal: disk.patience.signal });
+      disk.diskWait.onWait?.(message);
+      await setTimeout(UNREACHABLE_RETRY_MS, undefined, { signal: disk.diskWait.signal });
     }
   }
 }
@@ -115,7 +115,7 @@ export class FileDisk implements DirectoryDisk {
   constructor(
     readonly name: string,
     private readonly replicaId: ReplicaId = 0,
-    readonly patience: DiskWaitOptions = {},
+    readonly diskWait: DiskWaitOptions = {},
   ) {}
 
   /** A part for which stat fails also counts as existing. */
@@ -207,7 +207,7 @@ export class FileDisk implements DirectoryDisk {
   }
 
   openSide(): SideFile {
-    if (!this.exists('acknowledged')) throw damaged('the side file is missing');
+    if (!this.exists('acknowledged')) throw damaged('the ack file is missing');
     return new DiskSideFile(this.path('acknowledged'));
   }
 
@@ -220,11 +220,11 @@ export class FileDisk implements DirectoryDisk {
   }
 
   verify(parts: readonly StorePart[]): Promise<VerificationResult> {
-    return verifyInChild(this.name, parts, this.patience);
+    return verifyInChild(this.name, parts, this.diskWait);
   }
 
   mustAnswer(): Promise<void> {
-    return assertDiskResponds(this.name, this.patience);
+    return assertDiskResponds(this.name, this.diskWait);
   }
 
   newIncarnation(): string {

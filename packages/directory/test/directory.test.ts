@@ -397,7 +397,10 @@ test('a directory of another replica, with other founding members, or in a newer
     encodeIdentity({ ...decodeIdentity(before), format: 7, level: 99 }),
   );
   const { message } = await refused(openDirectory(path, REQUEST));
-  t.ok(message.endsWith(`belongs to a cluster of level 99, this program knows level ${LEVEL}`), message);
+  t.ok(
+    message.endsWith(`requires cluster version 99, but this release supports only up to ${LEVEL}`),
+    message,
+  );
   writeFileSync(join(path, 'identity.json'), before);
   t.notOk(existsSync(join(path, 'set-aside')));
 
@@ -423,7 +426,7 @@ test('a directory created to join a cluster never bootstraps one, whatever found
   t.equal(founder.kind, 'founding-differs');
   t.match(
     founder.message,
-    /joined a cluster that others founded, but the founding members given are '4=127\.0\.0\.1:4'/,
+    /joined an existing cluster, but the founding members given are '4=127\.0\.0\.1:4'/,
   );
 
   const founded = await used(t);
@@ -701,7 +704,7 @@ test('a directory with unrelated content is refused and left unchanged', async (
     }
     const { kind, message } = await refused(openDirectory(path, REQUEST));
     t.equal(kind, 'foreign');
-    t.match(message, new RegExp(`is not a replica's directory, .*${folders[0]}`));
+    t.match(message, new RegExp(`is not a kvd data directory: .*${folders[0]}`));
     t.strictSame(readdirSync(path).sort(), [...folders].sort());
     for (const folder of folders) t.strictSame(readdirSync(join(path, folder)), ['syslog.log']);
   }
@@ -787,14 +790,14 @@ test('running out of memory during verification is not treated as corruption', a
   const { path } = await used(t);
   const stopping = new AbortController();
   const waits: (string | null)[] = [];
-  const patience = {
+  const diskWait = {
     signal: stopping.signal,
     onWait: (reason: string | null) => {
       waits.push(reason);
       stopping.abort();
     },
   };
-  await t.rejects(verifyInChild(path, ['log', 'state'], patience, { heapMib: 4 }), { name: 'AbortError' });
+  await t.rejects(verifyInChild(path, ['log', 'state'], diskWait, { heapMib: 4 }), { name: 'AbortError' });
   t.match(waits, [/ended early \(.*out of memory/]);
 });
 

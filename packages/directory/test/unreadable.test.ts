@@ -94,7 +94,7 @@ function openThere(path: string, bad: BadSectors, onWait = ''): Record<string, u
       waits.push(reason);
       ${onWait}
     };
-    const request = { ...${JSON.stringify(REQUEST)}, patience: { onWait } };
+    const request = { ...${JSON.stringify(REQUEST)}, diskWait: { onWait } };
     const answer = await openDirectory(${JSON.stringify(path)}, request).then(
       async (opened) => {
         const { identity, isNew, setAside, state } = opened;
@@ -209,7 +209,7 @@ test('if every read fails, the disk is treated as offline: startup waits and cha
     if (entry.isFile()) bad.spoil(join(entry.parentPath, entry.name));
   const opened = openThere(path, bad, "writeFileSync(process.env.BAD_SECTORS, '');");
   t.match(opened, { incarnation, isNew: false, setAside: [], appliedThrough: 10 });
-  t.match(opened['waits'], [/^the disk answers nothing \(EIO/]);
+  t.match(opened['waits'], [/^the disk is not responding \(EIO/]);
 });
 
 test('if LevelDB aborts the check because it cannot create a thread, startup waits until it can', {
@@ -283,7 +283,7 @@ test('recovery waits for a disk on which every read fails, and does not treat it
     await close();
     console.log(JSON.stringify({ waits, plan }));`;
   const found = inChild(bad, script);
-  t.match(found['waits'], [/^the disk answers nothing \(EIO/]);
+  t.match(found['waits'], [/^the disk is not responding \(EIO/]);
   t.match(found['plan'], { directories: [{ logDamage: null, stateDamage: null }] });
 });
 

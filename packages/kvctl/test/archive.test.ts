@@ -53,7 +53,7 @@ test('a restore point is selected by timestamp; a gap is reported, and no revisi
     '--peers',
     '1=127.0.0.1:1',
   );
-  t.match(early, { code: 4, stderr: /does not have 2001-01-01T.*: it has 20.*\(revision \d+ to \d+\)/ });
+  t.match(early, { code: 4, stderr: /does not cover 2001-01-01T.*: it covers 20.*\(revision \d+ to \d+\)/ });
 
   for (const [wrong, said] of [
     [['--at', '2026-02-30'], /'2026-02-30' is no time/],
@@ -89,7 +89,7 @@ test('a restore point is selected by timestamp; a gap is reported, and no revisi
   t.match(told.text, '\nkvd_archive_gaps_total 1\n');
   const peers = ['--data', 'x', '--peers', '1=127.0.0.1:1'];
   const within = await archiver.kvctl('restore', '--revision', String(third + 9), ...peers);
-  t.match(within, { code: 4, stderr: /does not have revision .* and / }, 'both ranges are named');
+  t.match(within, { code: 4, stderr: /does not cover revision .* and / }, 'both ranges are named');
   const had = await contentOf(kv);
   await restored(t, cluster, archiver, [], async (copy) => t.same(await contentOf(copy), had));
 
@@ -136,5 +136,5 @@ test('a restore point is selected by timestamp; a gap is reported, and no revisi
     'nor one of another cluster',
   );
   const home = await runProgram(kvctlBin, ['archive', 'run', cluster.dir, '-e', cluster.address(1)]);
-  t.match(home, { code: 4, stderr: /holds something, and no archive/ });
+  t.match(home, { code: 4, stderr: /is not empty and is not an archive/ });
 });

@@ -85,10 +85,10 @@ t.test('JSON that cannot be stored: the error has the line and the reason', asyn
     ['{"key":"a","host":"b"}', /^1: neither "value" .*; --format json reads it as settings/],
     ['[{"key":"a","value":"1"},\n{"key":"b"}]', '2: neither "value" nor "valueBase64" is there'],
     ['["a"]', /^1: not an object with "key" and "value"; --format json/],
-    ['{\n "a": "1",\n}', '2: not JSON: column 10: the comma before } is too much'],
-    ['{“a”: "1"}', '1: not JSON: column 2: “ is a typographic quote; JSON has "'],
+    ['{\n "a": "1",\n}', '2: not JSON: column 10: trailing comma before }'],
+    ['{“a”: "1"}', '1: not JSON: column 2: “ is a typographic quote; JSON requires "'],
     ['"a"', /^1: not JSON, not a table/],
-    ['// why\n{"a": "1"}', '1: not JSON: column 1: JSON has no comments'],
+    ['// why\n{"a": "1"}', '1: not JSON: column 1: JSON does not allow comments'],
     ['```json\n{"a": "1"}\n```', /^1: a Markdown code fence/],
     ['a 1', /^1: not JSON, not a table with the columns key and value, and not NAME=value; .* --format/],
   ];
@@ -96,7 +96,7 @@ t.test('JSON that cannot be stored: the error has the line and the reason', asyn
   const lines = '{"key":"a","value":"1"}\n{"key":"b","value":"2"\n{"key":"c","value":"3"}';
   t.same(await read(lines), [
     'a=1',
-    '2: not JSON: column 23: it ends here, where a comma or } is wanted',
+    '2: not JSON: column 23: expected a comma or }, found the end of the input',
     'c=3',
   ]);
   t.same(await read(lines, { fromLine: 3 }), ['c=3']);

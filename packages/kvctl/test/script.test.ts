@@ -103,7 +103,10 @@ t.test('the JSON of a TXN takes the rest of its line and keeps its quotes', asyn
     name: 'OperationError',
     message: /^TXN: then\[0\]\.put\.value: is missing/,
   });
-  t.throws(() => parseLine('TXN {"then":['), { name: 'OperationError', message: /^TXN: .* is no JSON/ });
+  t.throws(() => parseLine('TXN {"then":['), {
+    name: 'OperationError',
+    message: /^TXN: .* is not valid JSON/,
+  });
 });
 
 t.test(

@@ -57,7 +57,7 @@ test('a backup file is created atomically and is readable only by its owner', as
   const liar = await replica(t, (response) => void response.end(altered));
   t.match(await kvctl([liar], 'save', file), { exitCode: 4, message: /damaged/ });
   const short = await replica(t, (response) => void response.end(backup.subarray(0, -1)));
-  t.match(await kvctl([short], 'save', file), { exitCode: 4, message: /cut short/ });
+  t.match(await kvctl([short], 'save', file), { exitCode: 4, message: /is truncated/ });
   t.same(readdirSync(directory), [], 'nor of one that is not whole');
   t.equal((await kvctl([good], 'save', file)).exitCode, 0);
   t.same(readdirSync(directory), ['mine.backup']);
@@ -166,7 +166,7 @@ test('restore: an invalid cluster configuration is rejected, and the directory s
   const used = path.join(directory, 'used');
   t.match(await kvctl([], 'restore', file, '--data', used, '--peers', '1=h:1'), {
     exitCode: 4,
-    message: /holds/,
+    message: /is not empty/,
   });
   t.same(readdirSync(used), ['mine']);
   t.equal((await restore('--peers', '2=h:2,1=h:1,3=h:3/witness', '--revision-step', '5')).exitCode, 0);

@@ -166,7 +166,11 @@ test('a transaction runs one of its two branches atomically, as one revision', a
   t.match((await send('POST', path, job)).json(), { succeeded: true });
   const stored = (await send('GET', '/v1/kv/kvd/queue/q/job/7')).body.toString();
   t.match(stored, `{"data":${data},`, 'the data of a job is stored as it was sent');
-  await refuses(t, send, { ...bad, body: '{', message: /not JSON: line 1, column 2: it ends here/ });
+  await refuses(t, send, {
+    ...bad,
+    body: '{',
+    message: /not JSON: line 1, column 2: expected .*, found the end of the input/,
+  });
   await refuses(t, send, { ...bad, body: [], message: /must be an object/ });
   await refuses(t, send, {
     ...bad,
@@ -218,9 +222,9 @@ test('a lease can be granted, renewed, shown, listed and revoked, and revoking i
   await refuses(t, send, { method: 'PUT', path: `/v1/kv/a?lease=${lease}`, body: 'x', ...gone });
   const bad = { path: '/v1/leases', status: 400, code: 'KVD_BAD_REQUEST' };
   await refuses(t, send, { ...bad, body: {}, message: /^ttlMs: is missing/ });
-  await refuses(t, send, { ...bad, body: { ttlMs: 1.5 }, message: /^ttlMs: must be a whole number/ });
+  await refuses(t, send, { ...bad, body: { ttlMs: 1.5 }, message: /^ttlMs: must be a non-negative integer/ });
   await refuses(t, send, { ...bad, body: { ttlMs: 99 }, message: /lives 100 to/ });
-  await refuses(t, send, { ...bad, body: { ttlMs: 1_000, key: 'a' }, message: /^key: is unknown here/ });
+  await refuses(t, send, { ...bad, body: { ttlMs: 1_000, key: 'a' }, message: /^key: unknown field/ });
   await refuses(t, send, {
     ...bad,
     method: 'GET',
@@ -392,7 +396,7 @@ test('the outcome of a request can be queried by idempotency key; a request repo
   await refuses(t, send, {
     ...bad,
     body: { operation: '1.1', idempotencyKey: 'k' },
-    message: /^operation: is unknown/,
+    message: /^operation: unknown field/,
   });
   await refuses(t, send, { ...bad, body: { idempotencyKey: '' }, message: /at least one byte/ });
 });

@@ -182,5 +182,5 @@ test('damage found in the middle of a snapshot aborts the response', async (t) =
     for await (const chunk of response) decoder.push(chunk as Buffer);
   })();
   await t.rejects(reading, { code: 'ECONNRESET' });
-  t.throws(() => decoder.finish(), /cut short/);
+  t.throws(() => decoder.finish(), /is truncated/);
 });

@@ -234,7 +234,7 @@ test('a configuration file is read in any encoding, or the error says what is wr
       /kvd\.json: line 2: not UTF-8: byte 0xe9, "é" in Windows-1252; save it as UTF-8/,
     ],
     [text.replaceAll('"', '”'), /not JSON: line 2, column 3: ” is a typographic quote/],
-    [text.replace('"\n', '",\n'), /not JSON: line 2, column 25: the comma before } is too much/],
+    [text.replace('"\n', '",\n'), /not JSON: line 2, column 25: trailing comma before }/],
   ] as const) {
     writeFileSync(file, content);
     t.match(await refusal(t, withFile), why);

@@ -138,14 +138,14 @@ test('TLS errors are translated into readable messages', (t) => {
   const said = (code: string, message = '', more: object = {}): string | undefined =>
     whyNoKvd(Object.assign(new Error(message), { code, ...more }));
   t.equal(said('CERT_HAS_EXPIRED'), 'its certificate has expired');
-  t.equal(said('SELF_SIGNED_CERT_IN_CHAIN'), 'its certificate is not of a CA that is trusted here');
+  t.equal(said('SELF_SIGNED_CERT_IN_CHAIN'), 'its certificate is not signed by a trusted CA');
   t.equal(
     said('ERR_TLS_CERT_ALTNAME_INVALID', '', { reason: "Host: db2. is not in the cert's altnames: DNS:db1" }),
     "its certificate is for another host: Host: db2. is not in the cert's altnames: DNS:db1",
   );
   t.equal(
     said('EPROTO', 'write EPROTO 00:error:0A00010B:SSL routines:ssl3_get_record:wrong version number:…'),
-    'it speaks no TLS',
+    'it does not use TLS',
   );
   t.equal(
     said('ERR_SSL_NO_SHARED_CIPHER', 'error:0A0000C1:SSL routines:f:no shared cipher:…'),

@@ -9,8 +9,8 @@
 export function whyNoReplicaOn(platform: string): string | null {
   if (platform !== 'win32') return null;
   return (
-    'replicas do not run on Windows, where a directory cannot be synced, so a power cut could lose acknowledged ' +
-    'writes. Nothing was written. Run this in WSL 2 or Docker; the client and the commands of kvctl that ask a ' +
+    'replicas do not run on Windows, where a directory cannot be synced, so a power failure could lose acknowledged ' +
+    'writes. Nothing was written. Run this in WSL 2 or Docker; the client and the kvctl commands that connect to a ' +
     'running cluster work on Windows (docs/INSTALL.md)'
   );
 }

@@ -72,23 +72,23 @@ t.test('bytes that are not text are refused with a reason and a remedy', async (
 
 t.test('invalid JSON is rejected with the position and the reason', async (t) => {
   const cases: [text: string, message: string | RegExp][] = [
-    ['{“a”: 1}', 'line 1, column 2: “ is a typographic quote; JSON has "'],
-    ["{'a': 1}", `line 1, column 2: ' is no quote of JSON; it has "`],
-    ['{\n  "a": 1,\n}', 'line 2, column 9: the comma before } is too much'],
-    ['{"a": 1\n "b": 2}', /^line 2, column 2: '"' where a comma or } is wanted/],
+    ['{“a”: 1}', 'line 1, column 2: “ is a typographic quote; JSON requires "'],
+    ["{'a': 1}", 'line 1, column 2: JSON requires double quotes, not single quotes'],
+    ['{\n  "a": 1,\n}', 'line 2, column 9: trailing comma before }'],
+    ['{"a": 1\n "b": 2}', /^line 2, column 2: expected a comma or }, found '"'/],
     ['{"a": 1} {"b": 2}', 'line 1, column 10: more than one value'],
-    ['{\n// why\n"a": 1}', 'line 2, column 1: JSON has no comments'],
-    ['{"a": NaN}', "line 1, column 7: 'NaN' where a value is wanted"],
-    ['{"a": 007}', "line 1, column 7: '007' where a value is wanted"],
-    ['{a: 1}', /^line 1, column 2: 'a' where a name in quotes is wanted/],
-    ['{"a":\u00a01}', 'line 1, column 6: a no-break space (U+00A0) where a value is wanted'],
+    ['{\n// why\n"a": 1}', 'line 2, column 1: JSON does not allow comments'],
+    ['{"a": NaN}', "line 1, column 7: expected a value, found 'NaN'"],
+    ['{"a": 007}', "line 1, column 7: expected a value, found '007'"],
+    ['{a: 1}', /^line 1, column 2: expected a name in quotes, found 'a'/],
+    ['{"a":\u00a01}', 'line 1, column 6: expected a value, found a no-break space (U+00A0)'],
     ['```json\n{}\n```', /^line 1, column 1: a Markdown code fence/],
-    ['{"a": "C:\\Users"}', 'line 1, column 10: \\U is no escape; a backslash is \\\\'],
-    ['{"a": "x\ny"}', /^line 1, column 7: the quote " is not closed in its line; .*\\n$/],
-    ['{"a": "x', 'line 1, column 7: the quote " is not closed'],
-    ['{"a": "\t"}', 'line 1, column 8: a control character, U+0009, in a text'],
-    ['[1, 2', 'line 1, column 6: it ends here, where a comma or ] is wanted'],
-    ['', 'line 1, column 1: there is nothing in it'],
+    ['{"a": "C:\\Users"}', 'line 1, column 10: invalid escape \\U; write a backslash as \\\\'],
+    ['{"a": "x\ny"}', /^line 1, column 7: unterminated string; .*\\n$/],
+    ['{"a": "x', 'line 1, column 7: unterminated string'],
+    ['{"a": "\t"}', 'line 1, column 8: control character U+0009 in a string'],
+    ['[1, 2', 'line 1, column 6: expected a comma or ], found the end of the input'],
+    ['', 'line 1, column 1: the input is empty'],
     ['['.repeat(5_000), /more than 1000 levels/],
   ];
   for (const [text, message] of cases) {
@@ -204,7 +204,7 @@ t.test(
       t.throws(() => writeJson(value, 'data'), { code: 'KVD_BAD_REQUEST', message }, message);
     t.throws(() => new JsonText('{"a":}'), {
       code: 'KVD_BAD_REQUEST',
-      message: /^no JSON: line 1, column 6/,
+      message: /^invalid JSON: line 1, column 6/,
     });
   },
 );

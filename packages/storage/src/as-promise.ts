@@ -29,7 +29,7 @@ export async function loadFrom<T>(
 ): Promise<T> {
   try {
     const loaded = await asPromise<T | null>((done) => load(store, done));
-    if (loaded === null) throw damaged('it could not be loaded');
+    if (loaded === null) throw damaged('the database could not be loaded');
     return loaded;
   } catch (error) {
     await closed(store);

@@ -26,7 +26,7 @@ export interface Durability {
 }
 
 const BUN_ON_MACOS =
-  'Bun is not known to flush the drive on macOS, so a power cut may lose acknowledged writes: run replicas with Node.js';
+  'Bun is not known to flush the drive on macOS, so a power failure may lose acknowledged writes: run replicas with Node.js';
 
 export function durabilityOf({ platform, versions }: Runtime): Durability {
   const isNode = versions['deno'] === undefined && versions['bun'] === undefined;

@@ -106,7 +106,7 @@ test('the WAL file relies on O_DSYNC only in Node.js on Linux', async (t) => {
 
 test('only Bun on macOS gets a durability warning', async (t) => {
   for (const runtime of [LINUX, MACOS, DENO, BUN]) t.equal(durabilityOf(runtime).warning, null);
-  t.match(durabilityOf({ ...BUN, platform: 'darwin' }).warning, /power cut may lose acknowledged writes/);
+  t.match(durabilityOf({ ...BUN, platform: 'darwin' }).warning, /power failure may lose acknowledged writes/);
 });
 
 /** The flags with which this process has the file open, as Linux reports them. */

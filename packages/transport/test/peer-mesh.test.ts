@@ -128,7 +128,7 @@ test('an incompatible hello is rejected with a code, a reason and one log line',
       'another protocol version',
       Buffer.from('930002c0', 'hex'),
       4001,
-      /protocol version 2 is spoken there, 1 here/,
+      /the other side uses protocol version 2, but this side uses 1/,
     ],
     ['garbage', Buffer.from('ffff', 'hex'), 4005, /an array expected/],
   ] as const;

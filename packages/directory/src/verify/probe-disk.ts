@@ -24,7 +24,8 @@ export function probeDisk(directory: string, writes: boolean): void {
     if (read.type === 'ok') break;
   }
   if (result.type !== 'failed' && writes) result = probe(() => syncFile(join(directory, '.tried')));
-  if (result.type === 'failed') throw new StoreError('away', `the disk answers nothing (${result.message})`);
+  if (result.type === 'failed')
+    throw new StoreError('away', `the disk is not responding (${result.message})`);
 }
 
 type ProbeResult =

@@ -79,7 +79,7 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
   } catch (error) {
     const how = error instanceof Error ? error.message : String(error);
     if (RESOURCE_EXHAUSTION.test(how)) return { type: 'stopped', wasSilent: false, how };
-    throw new StoreError('io', `the disk cannot be read in a process of its own: ${how}`);
+    throw new StoreError('io', `cannot start a child process to read the disk: ${how}`);
   }
   const end = (): boolean => child.kill('SIGKILL');
   running.add(child);
@@ -88,7 +88,7 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
   let isWaitReported = false;
   const slow = setTimeout(() => {
     isWaitReported = true;
-    onWait?.(`${at} is not read yet`, SLOW_STEP_MS);
+    onWait?.(`still reading ${at}`, SLOW_STEP_MS);
   }, SLOW_STEP_MS);
   let wasSilent = false;
   const watchdog = setTimeout(() => {
@@ -124,7 +124,7 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
     stderr.split('\n').find((line) => /error|assert/i.test(line) || RESOURCE_EXHAUSTION.test(line)) ?? '';
   const isCrash =
     (killedBy === null || CRASH_SIGNALS.includes(killedBy)) && !RESOURCE_EXHAUSTION.test(stderr);
-  const how = wasSilent ? `${at} was not read` : `${killedBy ?? `exit code ${code}`}`;
+  const how = wasSilent ? `timed out reading ${at}` : `${killedBy ?? `exit code ${code}`}`;
   return {
     type: isCrash ? 'crashed' : 'stopped',
     wasSilent,

@@ -68,7 +68,7 @@ export async function checkTablesInChild(directory: string, signal: AbortSignal)
     silentMsMax: SILENT_MS_MAX,
   });
   const verdict = reports.find(({ kind }) => kind !== undefined);
-  if (verdict === undefined) throw new StoreError('io', `the tables were not all read (${how})`);
+  if (verdict === undefined) throw new StoreError('io', `the check of the tables ended early (${how})`);
   if (verdict.kind !== 'damaged') return;
   await assertDiskResponds(directory, { signal });
   throw damaged(`state/: ${verdict.reason}`);
@@ -83,7 +83,7 @@ export async function assertDiskResponds(directory: string, waitOptions: DiskWai
     const options = { ...waitOptions, silentMsMax: SILENT_MS_MAX };
     const { reports, how } = await runChild(directory, 'disk', ['log'], options);
     if (reports.some(({ kind }) => kind !== undefined)) return;
-    waitOptions.onWait?.(`the disk was not tried (${how})`);
+    waitOptions.onWait?.(`the disk probe ended early (${how})`);
     await setTimeout(PAUSE_MS, undefined, { signal: waitOptions.signal });
   }
 }

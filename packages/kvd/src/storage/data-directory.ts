@@ -62,8 +62,8 @@ export async function openDataDirectory(
 ): Promise<DataDirectory> {
   const { id: replicaId, peers, join, witness, ephemeral } = options;
   const founding = peers !== null ? describePeers(peers) : join !== null ? '' : null;
-  const patience = { onWait: startupListener.onWait };
-  const request = { replicaId, reserve: !ephemeral, patience, ...(witness !== null && { witness }) };
+  const diskWait = { onWait: startupListener.onWait };
+  const request = { replicaId, reserve: !ephemeral, diskWait, ...(witness !== null && { witness }) };
   const open = (list: string | null): Promise<OpenedDirectory> =>
     openDirectory(options.dataDirectory, { ...request, founding: list });
   const opened = await open(founding)

@@ -425,7 +425,7 @@ function numberOf(command: Command): number {
       return ofLevel(command.type, ROLES_LEVEL);
   }
   const number = NUMBERS.get(command.type);
-  if (number === undefined) throw new KvdError('KVD_BAD_REQUEST', `no command is a '${command.type}'`);
+  if (number === undefined) throw new KvdError('KVD_BAD_REQUEST', `unknown command type '${command.type}'`);
   return number;
 }
 
@@ -433,7 +433,8 @@ function numberOf(command: Command): number {
 function numberOfTxn(command: TxnCommand): number {
   const level = levelOfTxn(command);
   const number = TXN_NUMBERS.find((each) => (TYPES[each]?.level ?? 0) >= level);
-  if (number === undefined) throw new KvdError('KVD_INTERNAL', `no transaction has level ${level}`);
+  if (number === undefined)
+    throw new KvdError('KVD_INTERNAL', `no transaction encoding for cluster version ${level}`);
   return number;
 }
 

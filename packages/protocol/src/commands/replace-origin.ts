@@ -19,7 +19,8 @@ const writer = new MsgpackWriter();
  */
 export function withOrigin(command: Uint8Array, origin: Origin): Uint8Array {
   const reader = new MsgpackReader(command, 'request');
-  if (readType(reader).twice !== 'session') throw new Error('a command that has no origin');
+  if (readType(reader).twice !== 'session')
+    throw new Error('cannot set the origin: this type of command has none');
   const headBytes = reader.offset;
   readOrigin(reader);
   writer.begin(ORIGIN_BYTES_MAX);

@@ -208,7 +208,7 @@ function payloadBytes(operation: TxnOperation): number {
 
 function checkNumber(what: string, value: number): void {
   if (Number.isSafeInteger(value) && value >= 0) return;
-  throw new KvdError('KVD_BAD_REQUEST', `${what} is compared with a whole number from 0, not ${value}`);
+  throw new KvdError('KVD_BAD_REQUEST', `${what} must be compared with a non-negative integer, not ${value}`);
 }
 
 function checkCount(what: string, count: number, max: number): void {

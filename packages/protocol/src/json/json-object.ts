@@ -10,7 +10,7 @@ export function refuseAt(path: string, message: string): never {
 }
 
 export function readArray<T>(json: unknown, path: string, read: (item: unknown, path: string) => T): T[] {
-  if (!Array.isArray(json)) return refuseAt(path, 'must be a list');
+  if (!Array.isArray(json)) return refuseAt(path, 'must be an array');
   return json.map((item, index) => read(item, `${path}[${index}]`));
 }
 
@@ -70,7 +70,7 @@ export class JsonObject {
   /** The bytes of the field `name`, which is text, or `nameBase64`. */
   bytes(name: string): Uint8Array {
     const encoded = `${name}Base64`;
-    if (this.has(name) && this.has(encoded)) refuseAt(this.at(name), `is given twice, as ${encoded} too`);
+    if (this.has(name) && this.has(encoded)) refuseAt(this.at(name), `cannot be combined with ${encoded}`);
     if (this.has(encoded)) {
       const text = this.take(encoded);
       const bytes = typeof text === 'string' ? parseBase64(text) : null;
@@ -78,9 +78,10 @@ export class JsonObject {
     }
     if (!this.has(name)) refuseAt(this.at(name), `is missing (${name}, or ${encoded} for bytes)`);
     const text = this.take(name);
-    if (typeof text !== 'string') return refuseAt(this.at(name), 'must be text');
+    if (typeof text !== 'string') return refuseAt(this.at(name), 'must be a string');
     // A lone surrogate has no UTF-8 encoding, and would become another character.
-    if (!text.isWellFormed()) refuseAt(this.at(name), `is no valid text; ${encoded} takes any bytes`);
+    if (!text.isWellFormed())
+      refuseAt(this.at(name), `is not valid Unicode; use ${encoded} for arbitrary bytes`);
     return Buffer.from(text, 'utf8');
   }
 
@@ -88,7 +89,7 @@ export class JsonObject {
   wholeNumber(name: string): number {
     const value = this.take(name);
     if (Number.isSafeInteger(value) && (value as number) >= 0) return value as number;
-    return refuseAt(this.at(name), this.has(name) ? 'must be a whole number, 0 or more' : 'is missing');
+    return refuseAt(this.at(name), this.has(name) ? 'must be a non-negative integer' : 'is missing');
   }
 
   /** Runs a check of a field's value, and adds the field's name to the error. */
@@ -107,6 +108,7 @@ export class JsonObject {
    */
   end(known: string): void {
     const [unknown] = this.left;
-    if (unknown !== undefined) refuseAt(this.at(unknown.slice(0, 64)), `is unknown here; known: ${known}`);
+    if (unknown !== undefined)
+      refuseAt(this.at(unknown.slice(0, 64)), `unknown field; expected one of: ${known}`);
   }
 }

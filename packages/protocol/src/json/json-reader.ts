@@ -40,7 +40,7 @@ export function parseJson(text: string): unknown {
     return JSON.parse(text);
   } catch (error) {
     const reader = new JsonReader(text);
-    if (reader.next() === null) throw reader.errorAt(text.length, 'there is nothing in it');
+    if (reader.next() === null) throw reader.errorAt(text.length, 'the input is empty');
     const second = reader.next();
     if (second !== null) throw reader.errorAt(second.start, 'more than one value');
     throw error;
@@ -98,7 +98,8 @@ export class JsonReader {
       return { type: 'string', text, start, end: this.at };
     }
     if (c === '{' || c === '[') {
-      if (++this.depth > JSON_DEPTH_MAX) throw this.errorAt(start, `more than ${JSON_DEPTH_MAX} levels`);
+      if (++this.depth > JSON_DEPTH_MAX)
+        throw this.errorAt(start, `more than ${JSON_DEPTH_MAX} levels of nesting`);
       const node = c === '{' ? this.object(start) : this.array(start);
       this.depth--;
       return node;
@@ -145,7 +146,7 @@ export class JsonReader {
       this.at++;
       if (c === close) return;
       this.skip(BLANK);
-      if (this.text[this.at] === close) throw this.errorAt(comma, `the comma before ${close} is too much`);
+      if (this.text[this.at] === close) throw this.errorAt(comma, `trailing comma before ${close}`);
     }
   }
 
@@ -155,14 +156,14 @@ export class JsonReader {
       this.skip(CHARACTERS);
       const c = this.text[this.at];
       if (c === '"') break;
-      if (c === undefined) throw this.errorAt(start, 'the quote " is not closed');
+      if (c === undefined) throw this.errorAt(start, 'unterminated string');
       if (c === '\n')
-        throw this.errorAt(start, 'the quote " is not closed in its line; a line end in a text is \\n');
-      if (c !== '\\') throw this.errorAt(this.at, `a control character, ${nameOf(c)}, in a text`);
+        throw this.errorAt(start, 'unterminated string; write a line break inside a string as \\n');
+      if (c !== '\\') throw this.errorAt(this.at, `control character ${nameOf(c)} in a string`);
       if (this.skip(ESCAPE) === 0)
         throw this.errorAt(
           this.at,
-          `${this.text.slice(this.at, this.at + 2)} is no escape; a backslash is \\\\`,
+          `invalid escape ${this.text.slice(this.at, this.at + 2)}; write a backslash as \\\\`,
         );
     }
     this.at++;
@@ -181,16 +182,16 @@ export class JsonReader {
   private unexpected(wanted: string): JsonError {
     const { at } = this;
     const c = String.fromCodePoint(this.text.codePointAt(at) ?? 0);
-    if (at >= this.text.length) return this.errorAt(at, `it ends here, where ${wanted} is wanted`);
-    if (TYPOGRAPHIC_QUOTE.test(c)) return this.errorAt(at, `${c} is a typographic quote; JSON has "`);
-    if (UNUSUAL_SPACE.test(c)) return this.errorAt(at, `${describeSpace(c)} where ${wanted} is wanted`);
+    if (at >= this.text.length) return this.errorAt(at, `expected ${wanted}, found the end of the input`);
+    if (TYPOGRAPHIC_QUOTE.test(c)) return this.errorAt(at, `${c} is a typographic quote; JSON requires "`);
+    if (UNUSUAL_SPACE.test(c)) return this.errorAt(at, `expected ${wanted}, found ${describeSpace(c)}`);
     if (/^(```|~~~)/.test(this.text.slice(at, at + 3))) return this.errorAt(at, CODE_FENCE_PROBLEM);
-    if (c === "'") return this.errorAt(at, `' is no quote of JSON; it has "`);
+    if (c === "'") return this.errorAt(at, 'JSON requires double quotes, not single quotes');
     if (c === '#' || /^\/[/*]/.test(this.text.slice(at, at + 2)))
-      return this.errorAt(at, 'JSON has no comments');
+      return this.errorAt(at, 'JSON does not allow comments');
     const length = this.skip(WORD);
     const found = length > 1 ? `'${this.text.slice(at, at + length)}'` : nameOf(c);
-    return this.errorAt(at, `${found} where ${wanted} is wanted`);
+    return this.errorAt(at, `expected ${wanted}, found ${found}`);
   }
 }
 

@@ -19,7 +19,7 @@ export class JsonText {
     try {
       parseJson(this.text);
     } catch (error) {
-      if (error instanceof JsonError) throw new KvdError('KVD_BAD_REQUEST', `no JSON: ${error.message}`);
+      if (error instanceof JsonError) throw new KvdError('KVD_BAD_REQUEST', `invalid JSON: ${error.message}`);
       throw error;
     }
   }
@@ -66,7 +66,7 @@ function write(given: unknown, path: string, name: string, ancestors: readonly u
     return `[${Array.from(value, (each, i) => write(each, `${path}[${i}]`, `${i}`, inside)).join()}]`;
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype !== null && Object.getPrototypeOf(prototype) !== null)
-    refuse(value.constructor?.name || 'an object of a class');
+    refuse(value.constructor?.name || 'a class instance');
   const members = Object.entries(value).filter(([, each]) => each !== undefined);
   const texts = members.map(
     ([key, each]) =>

@@ -44,7 +44,7 @@ export function membersQueryJson({ change, plan, force }: MembersQuery): unknown
 export function parseMembersReport(text: string): MembersReport {
   const report = parseJson(text);
   if (typeof report !== 'object' || report === null || !Array.isArray(Reflect.get(report, 'members')))
-    return refuseAt('members report', 'is none');
+    return refuseAt('members report', 'must be an object with a members array');
   return report as MembersReport;
 }
 
@@ -52,7 +52,7 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch {
-    return refuseAt('request', 'is no JSON');
+    return refuseAt('request', 'is not valid JSON');
   }
 }
 
@@ -88,7 +88,7 @@ function readChange(json: unknown): MemberChange {
     }
     case 'accept-quorum': {
       const size = change.wholeNumber('size');
-      if (size > MEMBERS_MAX) refuseAt(change.at('size'), `is at most ${MEMBERS_MAX}`);
+      if (size > MEMBERS_MAX) refuseAt(change.at('size'), `must be at most ${MEMBERS_MAX}`);
       change.end('type, size');
       return { type, size };
     }
@@ -100,7 +100,7 @@ function readChange(json: unknown): MemberChange {
 function readId(object: JsonObject, name = 'id', lowest = 1): number {
   const id = object.wholeNumber(name);
   if (id < lowest || id > REPLICA_ID_MAX)
-    refuseAt(object.at(name), `a replica's number is from ${lowest} to ${REPLICA_ID_MAX}`);
+    refuseAt(object.at(name), `must be a replica id from ${lowest} to ${REPLICA_ID_MAX}`);
   return id;
 }
 

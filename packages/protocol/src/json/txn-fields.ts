@@ -19,17 +19,17 @@ export function readPrefix(fields: JsonObject): Range {
   const from = fields.bytes('prefix');
   // A variable that is empty by mistake must not delete everything.
   if (from.length === 0)
-    refuseAt(fields.at('prefix'), 'has at least one byte; a range {"from":""} is every key');
+    refuseAt(fields.at('prefix'), 'must not be empty; use the range {"from":""} for all keys');
   if (from.length > KEY_BYTES_MAX) tooLong(fields.at('prefix'), from);
   return { from, to: prefixEnd(from) };
 }
 
 export function readRange(fields: JsonObject): Range {
   const bounds = ['from', 'to'].filter((bound) => fields.hasBytes(bound));
-  if (bounds.length === 0) refuseAt(fields.path, 'needs from, to or both; {"from":""} is every key');
+  if (bounds.length === 0) refuseAt(fields.path, 'requires from, to or both; use {"from":""} for all keys');
   const [from = NOTHING, to = NOTHING] = ['from', 'to'].map((bound) => readBound(fields, bound));
   if (bounds.includes('to') && to.length === 0)
-    refuseAt(fields.at('to'), 'is before every key; leave it out for no upper bound');
+    refuseAt(fields.at('to'), 'must not be empty; omit it for no upper bound');
   return { from, to };
 }
 
@@ -60,7 +60,7 @@ export function readValue(fields: JsonObject): Uint8Array {
 export function readLease(fields: JsonObject): LeaseId {
   const given = fields.take('lease');
   const lease = typeof given === 'string' || typeof given === 'number' ? parseLease(String(given)) : null;
-  return lease ?? refuseAt(fields.at('lease'), 'must be the number of a lease, as grant gave it');
+  return lease ?? refuseAt(fields.at('lease'), 'must be a lease id, as returned by grant');
 }
 
 /** A signed 64-bit integer, as a string or a number. */
@@ -68,5 +68,5 @@ export function readInt64(fields: JsonObject, name: string): bigint {
   const given = fields.take(name);
   const isExact = typeof given === 'string' || Number.isSafeInteger(given);
   const number = isExact ? parseInt64(String(given)) : null;
-  return number ?? refuseAt(fields.at(name), 'must be a whole number of 64 bits, as text above 2^53');
+  return number ?? refuseAt(fields.at(name), 'must be a 64-bit integer, written as a string above 2^53');
 }

@@ -44,7 +44,7 @@ export function parseTxnJson(text: string): TxnParts {
   try {
     json = parseTxnBody(text);
   } catch (error) {
-    throw new KvdError('KVD_BAD_REQUEST', `the transaction is no JSON: ${(error as Error).message}`);
+    throw new KvdError('KVD_BAD_REQUEST', `the transaction is not valid JSON: ${(error as Error).message}`);
   }
   return readTxnJson(json);
 }
@@ -62,7 +62,7 @@ export function readTxnJson(json: unknown): TxnParts {
   };
   txn.end('if, then, else');
   if (parts.success.length + parts.failure.length === 0)
-    throw new KvdError('KVD_BAD_REQUEST', 'the transaction does nothing: "then" or "else" lists operations');
+    throw new KvdError('KVD_BAD_REQUEST', 'the transaction has no operations: add one to "then" or "else"');
   return parts;
 }
 
@@ -80,7 +80,7 @@ function readRangeCompare(fields: JsonObject): RangeCompare {
     name === 'value' ? fields.hasBytes(name) : fields.has(name),
   );
   if (names.length !== 1)
-    refuseAt(path, `one of value, ${NUMBER_NAMES.join(', ')}, count is compared, not ${names.length}`);
+    refuseAt(path, `expected exactly one of value, ${NUMBER_NAMES.join(', ')}, count; found ${names.length}`);
   const compare: RangeCompare = fields.has('count')
     ? { ...range, target: 'count', number: fields.wholeNumber('count'), comparison: readComparison(fields) }
     : { ...range, ...readOperand(fields) };
@@ -97,7 +97,10 @@ function readCompare(fields: JsonObject): Compare {
     ...NUMBER_NAMES.filter((name) => fields.has(name)),
   ].filter((name) => name !== '');
   if (targets.length !== 1)
-    refuseAt(path, `one of exists, value, ${NUMBER_NAMES.join(', ')} is compared, not ${targets.length}`);
+    refuseAt(
+      path,
+      `expected exactly one of exists, value, ${NUMBER_NAMES.join(', ')}; found ${targets.length}`,
+    );
   const compare = readTarget(fields, key);
   fields.end(`key, exists, value, ${NUMBER_NAMES.join(', ')}, op`);
   return compare;
@@ -107,7 +110,8 @@ function readTarget(fields: JsonObject, key: Uint8Array): Compare {
   if (fields.has('exists')) {
     const exists = fields.take('exists');
     if (typeof exists !== 'boolean') return refuseAt(fields.at('exists'), 'must be true or false');
-    if (fields.has('op')) refuseAt(fields.at('op'), 'goes with a value or a number, not with exists');
+    if (fields.has('op'))
+      refuseAt(fields.at('op'), 'cannot be combined with exists, only with a value or a number');
     return { key, target: 'exists', exists };
   }
   return { key, ...readOperand(fields) };
@@ -138,7 +142,7 @@ function readOperation(json: unknown, path: string): TxnOperation {
   const outer = new JsonObject(json, path);
   const named = [...OPERATION_READERS].filter(([name]) => outer.has(name));
   const names = named.map(([name]) => name);
-  if (names.length > 1) refuseAt(path, `is one operation, not ${names.join(' and ')}`);
+  if (names.length > 1) refuseAt(path, `must be a single operation, not ${names.join(' and ')}`);
   const [found] = named;
   if (found === undefined)
     return refuseAt(path, `must be one of ${[...OPERATION_READERS.keys()].join(', ')}`);

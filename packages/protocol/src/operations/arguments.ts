@@ -82,7 +82,7 @@ export function checkOptions(options: unknown, supported: readonly string[] = []
     if (supported.includes(name)) continue;
     const value = (options as Record<string, unknown>)[name];
     if ((value !== undefined && value !== false) || name === 'ifUnchanged')
-      throw new BadOption('KVD_BAD_REQUEST', `this call cannot keep '${name}', so nothing was done`);
+      throw new BadOption('KVD_BAD_REQUEST', `this call does not support '${name}'; nothing was done`);
   }
 }
 
@@ -94,7 +94,7 @@ export function toBytes(input: Bytes, what = 'key'): Uint8Array {
   if (typeof input === 'string') {
     if (input.isWellFormed()) return Buffer.from(input, 'utf8');
     // A lone surrogate has no UTF-8 encoding. It would become U+FFFD, and distinct keys would collide.
-    throw bad(`the ${what} holds half of a surrogate pair, which is no text`);
+    throw bad(`the ${what} is not valid Unicode: it contains an unpaired surrogate`);
   }
   // Not instanceof: test runners use a separate realm with its own Uint8Array.
   if (isUint8Array(input)) return input;
@@ -137,34 +137,33 @@ export function toDeleteRange(range: RangeOptions): KeyRange {
   const { prefix, from, to } = range;
   if (prefix === undefined && from === undefined && to === undefined) throw bad(NO_RANGE);
   for (const [name, bound] of Object.entries({ prefix, from, to }))
-    if (bound === null) throw bad(`${name}: null is no bound; ${NO_RANGE}`);
+    if (bound === null) throw bad(`${name}: null is not a valid bound; ${NO_RANGE}`);
   // An empty upper bound would mean no bound.
-  if (to?.length === 0) throw bad("to: '' is before every key; leave it out for no upper bound");
+  if (to?.length === 0) throw bad('to: must not be empty; omit it for no upper bound');
   return toRange(range);
 }
 
 export function toInt64(name: string, number: number | bigint): bigint {
   if (typeof number === 'bigint') return number;
   if (Number.isSafeInteger(number)) return BigInt(number);
-  throw bad(`${name}: ${number} is not a whole number; beyond 2^53 give a bigint`);
+  throw bad(`${name}: ${number} is not a safe integer; use a bigint beyond 2^53`);
 }
 
 export function checkLease(lease: LeaseId): LeaseId {
   if (Number.isSafeInteger(lease) && lease > 0) return lease;
-  throw bad(`lease: ${lease} is not the id of a lease`);
+  throw bad(`lease: ${lease} is not a valid lease id`);
 }
 
 /** Does the put keep the lease of its key? */
 export function checkKeepLease(keepLease: boolean | undefined, lease: LeaseId | undefined): boolean {
   if (keepLease !== undefined && typeof keepLease !== 'boolean')
     throw bad(`keepLease: ${String(keepLease)} is neither true nor false`);
-  if (keepLease === true && lease !== undefined) throw bad('give either lease or keepLease, not both');
+  if (keepLease === true && lease !== undefined) throw bad('lease and keepLease cannot be combined');
   return keepLease === true;
 }
 
 function checkBound(name: string, { length }: Uint8Array, max: number): void {
-  if (length > max)
-    throw new KvdError('KVD_TOO_LARGE', `${name}: ${length} bytes, at most ${max} are possible`);
+  if (length > max) throw new KvdError('KVD_TOO_LARGE', `${name}: ${length} bytes, at most ${max} allowed`);
 }
 
 function lowerBound(a: Uint8Array, b: Uint8Array): Uint8Array {

@@ -146,11 +146,12 @@ const NAMES = ['id', 'delayMs', 'attempts', 'backoffMs', ...TERMS] as const;
 
 function make(queue: string, job: unknown, options: EnqueueOptions): Enqueue {
   const unknown = Object.keys(options).find((name) => !(NAMES as readonly string[]).includes(name));
-  if (unknown !== undefined) throw bad(`enqueue has no option '${unknown}'; there are ${NAMES.join(', ')}`);
+  if (unknown !== undefined)
+    throw bad(`enqueue has no option '${unknown}'; valid options: ${NAMES.join(', ')}`);
   checkName('queue', queue);
   const json = writeJson(job, 'data');
   const { id: name = '', delayMs = 0, attempts = JOB_ATTEMPTS, backoffMs = JOB_BACKOFF_MS } = options;
-  if (options.id !== undefined && name === '') throw bad('the id of a job has at least one character');
+  if (options.id !== undefined && name === '') throw bad('a job id must not be empty');
   checkId(name);
   const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = options;
   const hasTerms = TERMS.some((each) => (options[each] ?? 0) !== 0);
@@ -166,7 +167,9 @@ function readPriority(fields: JsonObject): number {
 
 export function readName(fields: JsonObject, name: string): string {
   const text = fields.take(name);
-  return typeof text === 'string' && text !== '' ? text : refuseAt(fields.at(name), 'must be text');
+  return typeof text === 'string' && text !== ''
+    ? text
+    : refuseAt(fields.at(name), 'must be a non-empty string');
 }
 
 /** Validates a job id. An empty string means no id. */
@@ -195,7 +198,7 @@ export const enqueue = {
   json: {
     enqueue: (fields) => {
       const queue = readName(fields, 'queue');
-      if (!fields.has('data')) refuseAt(fields.at('data'), 'is missing; any JSON will do');
+      if (!fields.has('data')) refuseAt(fields.at('data'), 'is missing; it can be any JSON value');
       const job = fields.take('data');
       const numbers = NAMES.filter((name) => name !== 'id' && fields.has(name)).map((name) => [
         name,

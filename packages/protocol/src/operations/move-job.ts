@@ -72,8 +72,8 @@ function make(queue: string, id: string, to: JobTarget, options?: MoveJobOptions
   const { claim = 0, delayMs = 0, keepMs = 0, value } = checkOptionNames('moveJob', options ?? {}, OPTIONS);
   checkName('queue', queue);
   checkId(id);
-  if (id === '') throw new KvdError('KVD_BAD_REQUEST', 'the id of a job has at least one character');
-  if (!TARGETS.includes(to)) throw new KvdError('KVD_BAD_REQUEST', `a job cannot go to '${to}'`);
+  if (id === '') throw new KvdError('KVD_BAD_REQUEST', 'a job id must not be empty');
+  if (!TARGETS.includes(to)) throw new KvdError('KVD_BAD_REQUEST', `cannot move a job to '${to}'`);
   const json = value === undefined ? '' : writeJson(value, 'value');
   return { type: 'move-job', queue, id, to, claim, delayMs, keepMs, value: Buffer.from(json) };
 }
@@ -100,7 +100,7 @@ export const moveJob = {
     moveJob: (fields) => {
       const [queue, id] = [readName(fields, 'queue'), readName(fields, 'id')];
       const to = fields.take('to') as JobTarget;
-      if (!TARGETS.includes(to)) refuseAt(fields.at('to'), `is one of ${TARGETS.slice(1).join(', ')}`);
+      if (!TARGETS.includes(to)) refuseAt(fields.at('to'), `must be one of ${TARGETS.slice(1).join(', ')}`);
       const number = (name: string) => (fields.has(name) ? fields.wholeNumber(name) : 0);
       const numbers = { claim: number('claim'), delayMs: number('delayMs'), keepMs: number('keepMs') };
       const value = fields.take('value');

@@ -76,7 +76,7 @@ function resultOf({ type }: TxnOperationResult): Result {
 
 /** A caller in plain JavaScript may pass an operation type that does not exist. */
 function noOperation({ type }: TxnOperation): KvdError {
-  return new KvdError('KVD_BAD_REQUEST', `no operation of a transaction is a '${type}'`);
+  return new KvdError('KVD_BAD_REQUEST', `unknown transaction operation '${type}'`);
 }
 
 /** The codec of one encoding of an operation. */
@@ -121,7 +121,11 @@ export function operationCodec(level: number): Codec<TxnOperation> {
   return codec(
     (out, operation) => {
       const form = formOf(operation);
-      if (form.level > level) throw new KvdError('KVD_INTERNAL', `a '${operation.type}' in level ${level}`);
+      if (form.level > level)
+        throw new KvdError(
+          'KVD_INTERNAL',
+          `cannot encode operation '${operation.type}' at cluster version ${level}`,
+        );
       out.array(form.length);
       out.uint(form.number);
       form.fields.write(out, operation);

@@ -42,11 +42,7 @@ const result: ResultDescription<PutDone> = {
 
 const keepingLease: Codec<Put> = codec(
   (out, { key, value, lease }) => {
-    if (lease !== 0)
-      throw new KvdError(
-        'KVD_BAD_REQUEST',
-        'a put keeps the lease of its key, or names another one, not both',
-      );
+    if (lease !== 0) throw new KvdError('KVD_BAD_REQUEST', 'lease and keepLease cannot be combined');
     keyCodec.write(out, key);
     valueCodec.write(out, value);
   },
@@ -99,7 +95,7 @@ export const put = {
       const lease = fields.has('lease') ? readLease(fields) : 0;
       const keepLease = fields.take('keepLease') ?? false;
       if (typeof keepLease !== 'boolean') refuseAt(fields.at('keepLease'), 'must be true or false');
-      if (keepLease && lease !== 0) refuseAt(fields.at('keepLease'), 'does not go with lease');
+      if (keepLease && lease !== 0) refuseAt(fields.at('keepLease'), 'cannot be combined with lease');
       fields.end('key, value, lease, keepLease');
       return { type: 'put', key, value, lease, ...(keepLease === true && { keepLease }) };
     },

@@ -140,7 +140,7 @@ export class QueueKeys {
     const { jobs, perMs } = checkOptionNames('a limit', limit, ['jobs', 'perMs']);
     for (const [name, value] of Object.entries({ jobs, perMs }))
       if (!Number.isSafeInteger(value) || value < 1)
-        throw new KvdError('KVD_BAD_REQUEST', `${name}: ${value} is not a whole number from 1`);
+        throw new KvdError('KVD_BAD_REQUEST', `${name}: ${value} is not a positive integer`);
     return txn([], op.put(key, JSON.stringify({ jobs, perMs })));
   }
 

@@ -78,7 +78,7 @@ export function checkTimetable(given: Timetable, nowMs: number): Timetable {
   }
   if (everyMs === undefined || (cron ?? timeZone) !== undefined) throw bad(forms);
   if (Number.isInteger(everyMs) && everyMs > 0 && everyMs <= JOB_DELAY_MS_MAX) return { everyMs };
-  throw bad(`everyMs: ${everyMs} is not a whole number from 1 to ${JOB_DELAY_MS_MAX}`);
+  throw bad(`everyMs: ${everyMs} is not an integer from 1 to ${JOB_DELAY_MS_MAX}`);
 }
 
 function checkCronLine(line: CronLine, nowMs: number): void {

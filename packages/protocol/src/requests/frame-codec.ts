@@ -178,7 +178,7 @@ export function decodeClientFrame(bytes: Uint8Array, handler: ClientFrameHandler
     } else if (type === UNWATCH && length === 2) handler.onUnwatch(readId(reader, 'watch id'));
     else if (type === HELLO)
       handler.onHello({ type: 'client-hello', ...readHello(reader, length, clientHello, 'client-hello') });
-    else reader.refuse(`a client sends no item of type ${type} with ${length} fields`);
+    else reader.refuse(`unexpected item from a client: type ${type} with ${length} fields`);
     if (invalid > INVALID_REQUESTS_PER_FRAME_MAX) reader.refuse('too many invalid requests in one message');
   }
 }
@@ -201,7 +201,7 @@ export function decodeServerFrame(bytes: Uint8Array, handler: ServerFrameHandler
       handler.onWatchMessage(watchId, watchMessageCodec.read(reader));
     } else if (type === HELLO)
       handler.onWelcome({ type: 'welcome', ...readHello(reader, length, welcomeFields, 'welcome') });
-    else reader.refuse(`a replica sends no item of type ${type} with ${length} fields`);
+    else reader.refuse(`unexpected item from a replica: type ${type} with ${length} fields`);
   }
 }
 
@@ -217,7 +217,7 @@ export function readHello<T>(
 ): T & { readonly protocolVersion: number } {
   const protocolVersion = reader.readUint('protocol version');
   if (protocolVersion !== PROTOCOL_VERSION) {
-    const message = `protocol version ${protocolVersion} is spoken there, ${PROTOCOL_VERSION} here`;
+    const message = `the other side uses protocol version ${protocolVersion}, but this side uses ${PROTOCOL_VERSION}`;
     throw new KvdError('KVD_PROTOCOL_VERSION', message);
   }
   if (length !== 2 + rest.width) reader.refuse(`${what}: ${2 + rest.width} fields expected, not ${length}`);
@@ -245,6 +245,6 @@ function readOrSkip<T>(reader: MsgpackReader, content: Codec<T>): T | KvdError {
 
 function readId(reader: MsgpackReader, what: string): number {
   const id = reader.readUint(what);
-  if (id === 0) reader.refuse(`a ${what} is at least 1`);
+  if (id === 0) reader.refuse(`a ${what} must be at least 1`);
   return id;
 }

@@ -56,7 +56,7 @@ import {
   range,
   read,
 } from '../auth/required-permission.js';
-import { positionCodec, revision } from './history.js';
+import { positionCodec, revision, type WatchRequest } from './history.js';
 
 export type Consistency = 'linearizable' | 'stale';
 
@@ -309,7 +309,9 @@ export function needsOfRequest(request: Request): readonly RequiredPermission[] 
   return (needs as Needs<Request>)(request);
 }
 
-export { readsRange as needsOfWatch };
+export function needsOfWatch(watch: Pick<WatchRequest, 'from' | 'to'>): readonly RequiredPermission[] {
+  return readsRange(watch);
+}
 
 function readsRange(keys: {
   readonly from: Uint8Array;

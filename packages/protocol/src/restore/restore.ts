@@ -88,8 +88,8 @@ export async function* restoreParts(
 
 function tooLarge({ put, deleted }: RestoreCounts, bytes: number): KvdError {
   const message =
-    `this changes ${put + deleted} keys, with ${bytes} bytes; a transaction takes ${TXN_OPERATIONS_MAX} keys ` +
-    `and ${BYTES_MAX} bytes. Nothing was done; ask for parts to do it as several transactions`;
+    `this changes ${put + deleted} keys, with ${bytes} bytes; a transaction is limited to ${TXN_OPERATIONS_MAX} keys ` +
+    `and ${BYTES_MAX} bytes. Nothing was done; restore in parts to use several transactions`;
   return new KvdError('KVD_TOO_LARGE', message, 'not-done');
 }
 

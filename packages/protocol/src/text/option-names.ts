@@ -13,13 +13,13 @@ export function checkOptionNames<T extends object>(
     throw bad(`${call} takes its options as an object, such as { ${names[0]}: … }`);
   const unknown = Object.keys(options).find((name) => !(names as readonly string[]).includes(name));
   if (unknown === undefined) return options;
-  throw bad(`${call} has no option '${unknown}'; it has ${names.join(', ')}`);
+  throw bad(`${call} has no option '${unknown}'; valid options: ${names.join(', ')}`);
 }
 
 /** For a call without options. `argument` is the one after its last parameter. */
 export function checkNoOptions(call: string, argument: unknown): void {
   const [name] = isPlainObject(argument) ? Object.keys(argument) : [];
-  if (name !== undefined) throw bad(`${call} has no option '${name}'; it has none`);
+  if (name !== undefined) throw bad(`${call} has no option '${name}'; it takes no options`);
 }
 
 /**
@@ -31,7 +31,7 @@ export function closeTimeoutOf(call: string, options: unknown): number {
   if (!isPlainObject(options) && !hasTimeout(options)) return Number.POSITIVE_INFINITY;
   const { timeoutMs = Number.POSITIVE_INFINITY } = checkOptionNames(call, options, ['timeoutMs']);
   if (typeof timeoutMs === 'number' && !Number.isNaN(timeoutMs)) return Math.max(0, timeoutMs);
-  throw bad('timeoutMs: a number of ms is expected');
+  throw bad('timeoutMs: expected a number of milliseconds');
 }
 
 function hasTimeout(value: unknown): value is Record<string, unknown> {

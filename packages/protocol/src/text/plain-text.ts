@@ -59,7 +59,7 @@ export class PlainText {
     try {
       return this.withLineFeeds(Buffer.from(this.decoder.decode(piece, { stream: more })));
     } catch {
-      throw new TextError(`it begins as UTF-16 and does not go on so; ${SAVE_AS_UTF8}`);
+      throw new TextError(`it starts as UTF-16, but is not valid UTF-16; ${SAVE_AS_UTF8}`);
     }
   }
 
@@ -137,9 +137,7 @@ function detect(head: Uint8Array): Detected {
   const [a = -1, b = -1, c = -1, d = -1] = head;
   if (a === 0x1f && b === 0x8b) throw new TextError('it is compressed: unpack it first (gunzip)');
   if (a === 0x50 && b === 0x4b && c === 3 && d === 4)
-    throw new TextError(
-      'it is a workbook of a spreadsheet, or a zip archive: save it as text (CSV), or unpack it',
-    );
+    throw new TextError('it is a spreadsheet workbook or a zip archive: save it as text (CSV), or unpack it');
   if ((a === 0xff && b === 0xfe && c === 0 && d === 0) || (a === 0 && b === 0 && c === 0xfe && d === 0xff))
     throw new TextError(`it is UTF-32; ${SAVE_AS_UTF8}`);
   if (a === 0xef && b === 0xbb && c === 0xbf) return { encoding: 'utf-8', markBytes: 3 };

@@ -1,6 +1,6 @@
 /** Translates the TLS errors of Node.js and OpenSSL into plain explanations of why a connection failed. */
 
-const FOREIGN = 'its certificate is not of a CA that is trusted here';
+const FOREIGN = 'its certificate is not signed by a trusted CA';
 
 /** What is wrong with a certificate, by the code that OpenSSL returns. */
 const CERTIFICATE: Readonly<Record<string, string>> = {
@@ -38,11 +38,11 @@ export function whyNoTls(error: Error): string | undefined {
   if (Object.hasOwn(CERTIFICATE, code)) return whyUntrusted(code);
   if (code === OTHER_HOST) return `its certificate is for another host: ${mismatchIn(error)}`;
   if (code === 'ECONNRESET' && error.message.includes('before secure TLS connection'))
-    return 'the connection was ended before TLS had begun';
+    return 'the connection was closed before the TLS handshake completed';
   if (code !== 'EPROTO' && !code.startsWith('ERR_SSL_')) return undefined;
   // OpenSSL misreads the first bytes of a plain HTTP response as a TLS record.
   return /wrong.version.number|packet.length.too.long|http.request|record.layer.failure/i.test(error.message)
-    ? 'it speaks no TLS'
+    ? 'it does not use TLS'
     : `TLS failed: ${/SSL routines:[^:]*:([^:]+)/.exec(error.message)?.[1] ?? error.message}`;
 }
 

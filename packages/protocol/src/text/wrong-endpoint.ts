@@ -10,11 +10,11 @@ export function whyNoKvd(error: Error): string | undefined {
   if (noTls !== undefined) return noTls;
   const code: unknown = Reflect.get(error, 'code');
   if (code === 'ECONNRESET' && error.message === 'socket hang up')
-    return 'the connection was ended without an answer, as by a port that speaks TLS only';
+    return 'the connection was closed without a response; the port may accept only TLS';
   if (typeof code !== 'string' || !code.startsWith('HPE_')) return undefined;
   const answer: unknown = Reflect.get(error, 'rawPacket');
   const isTls = answer instanceof Uint8Array && TLS_RECORDS.includes(answer[0] ?? 0) && answer[1] === 3;
   return isTls
-    ? 'it speaks TLS, and was asked without: give https:// or a CA'
-    : 'this is no kvd: it speaks no HTTP';
+    ? 'it requires TLS: use https:// or specify a CA'
+    : 'this is not a kvd server: its response is not HTTP';
 }

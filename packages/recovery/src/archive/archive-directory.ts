@@ -70,7 +70,7 @@ export class ArchiveDirectory {
     if (text === null) {
       const names = await readdir(this.path).catch(ifMissing([]));
       if (names.some((name) => name !== 'lock' && name !== 'lost+found' && !name.endsWith(UNFINISHED)))
-        throw new ArchiveError('no-archive', `${this.path} holds something, and no archive`);
+        throw new ArchiveError('no-archive', `${this.path} is not empty and is not an archive`);
       return null;
     }
     const { format, clusterId } = objectIn(text);

@@ -18,6 +18,6 @@ export async function lockArchive(path: string): Promise<() => Promise<void>> {
   } catch (error) {
     const failure = asStoreError(error);
     if (failure.kind !== 'locked') throw failure;
-    throw new ArchiveError('locked', `another process writes to ${path}`);
+    throw new ArchiveError('locked', `another process is writing to ${path}`);
   }
 }

@@ -146,7 +146,10 @@ export async function readBase(
   }
   const { header } = decoder;
   if (header === null || header.head.appliedThrough !== slot)
-    throw new BackupError('damaged', 'the backup is damaged: its header is missing, or of another one');
+    throw new BackupError(
+      'damaged',
+      'the backup is damaged: its header is missing, or belongs to another backup',
+    );
   const { wallMs, version, head } = header;
   return { name, slot, wallMs, version, revision: head.revision, bytes: await folder.size(name) };
 }

@@ -42,7 +42,7 @@ import type { ClockStamp } from '@kvd/state';
 export const LOG_MAGIC = Buffer.from('kvd log\n');
 export const LOG_FILE: BlockFile = {
   magic: LOG_MAGIC,
-  foreign: () => new ArchiveError('no-archive', 'this is not a log of kvd'),
+  foreign: () => new ArchiveError('no-archive', 'this is not a kvd log'),
   damaged: damagedLog,
 };
 const LOG_FORMAT = 1;
@@ -180,7 +180,7 @@ function originOf(body: Buffer): LogOrigin {
 }
 
 function endOf(body: Buffer): LogEnd {
-  if (body.length !== END_BODY_BYTES) throw damagedLog('its end has a wrong length');
+  if (body.length !== END_BODY_BYTES) throw damagedLog('its end block has the wrong length');
   const number = (i: number): number => readU53(body, i * U53_BYTES);
   return {
     lastSlot: number(0),

@@ -111,7 +111,7 @@ async function replayFrom(
       if (!(error instanceof BackupError) || i === bases.length - 1) throw error;
     }
   }
-  throw new ArchiveError('out-of-range', 'the archive has no base yet');
+  throw new ArchiveError('out-of-range', 'the archive has no base backup yet');
 }
 
 /**

@@ -118,7 +118,9 @@ export function planRestore(
 
 export function notInArchive(stretches: readonly RecoveryWindow[], what: string): ArchiveError {
   const has =
-    stretches.length === 0 ? 'has no base yet' : `does not have ${what}: it has ${rangesText(stretches)}`;
+    stretches.length === 0
+      ? 'has no base backup yet'
+      : `does not cover ${what}: it covers ${rangesText(stretches)}`;
   return new ArchiveError('out-of-range', `the archive ${has}`);
 }
 

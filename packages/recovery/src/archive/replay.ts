@@ -97,7 +97,7 @@ async function* itemsAfter(
   while (through < stretch.lastSlot) {
     const segment = parts.find(({ first, last }) => first <= through + 1 && last > through);
     if (segment === undefined)
-      throw new ArchiveError('damaged', `the log after slot ${through} was removed meanwhile`);
+      throw new ArchiveError('damaged', `the log after slot ${through} was removed during the replay`);
     try {
       for await (const item of readSegment(folder, segment)) {
         if ((item.type === 'entry' || item.type === 'state') && item.slot <= base.slot) continue;
@@ -216,10 +216,11 @@ class Replay {
       this.comparedThrough = slot;
       return;
     }
-    const made = version === way.base.version ? '' : `, and the base with ${way.base.version}`;
+    const made =
+      version === way.base.version ? '' : `, and the base backup was made with ${way.base.version}`;
     throw new ArchiveError(
       'differs',
-      `after slot ${slot} the state is not what the replicas had. They ran kvd ${version}${made}: restore with that version`,
+      `after slot ${slot} the state differs from that of the replicas. They ran kvd ${version}${made}: restore with that version`,
     );
   }
 }

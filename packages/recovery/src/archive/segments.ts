@@ -84,7 +84,7 @@ export async function endOfSegment(folder: ArchiveDirectory, segment: SegmentNam
   } catch (error) {
     throw inFile(segment, error);
   }
-  throw inFile(segment, damagedLog('its end is missing'));
+  throw inFile(segment, damagedLog('its end block is missing'));
 }
 
 export async function* readSegment(folder: ArchiveDirectory, segment: SegmentName): AsyncGenerator<LogItem> {
@@ -106,7 +106,7 @@ export async function* blocksOf(
   try {
     for await (const piece of folder.read(segment.name)) {
       for (const { item, bytes } of decoder.push(piece)) {
-        if (hasEnded) throw damagedLog('it goes on after its end');
+        if (hasEnded) throw damagedLog('it has trailing data');
         if (item.type === 'entry') {
           if (item.slot !== next) throw damagedLog(`slot ${next} is missing`);
           next += 1;
@@ -119,7 +119,7 @@ export async function* blocksOf(
         yield { item, bytes };
       }
     }
-    if (!hasEnded || decoder.isInside) throw damagedLog('it is cut short');
+    if (!hasEnded || decoder.isInside) throw damagedLog('it is truncated');
   } catch (error) {
     throw inFile(segment, error);
   }

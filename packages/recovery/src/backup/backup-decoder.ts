@@ -51,7 +51,7 @@ export class BackupDecoder {
   push(bytes: Buffer): Buffer[] {
     this.bytes += bytes.length;
     const chunks: Buffer[] = [];
-    if (this.through && bytes.length > 0) throw damagedBackup('it goes on after its end');
+    if (this.through && bytes.length > 0) throw damagedBackup('it has trailing data');
     try {
       for (const block of this.blocks.push(bytes)) this.take(block, chunks);
     } catch (error) {
@@ -67,7 +67,7 @@ export class BackupDecoder {
   finish(): CheckedBackup {
     const { header } = this;
     if (!this.blocks.hasMagic) throw BACKUP_FILE.foreign();
-    if (header === null || !this.through) throw damagedBackup('it is cut short');
+    if (header === null || !this.through) throw damagedBackup('it is truncated');
     const { sessions, idempotency, leases } = this.state;
     return {
       header,
@@ -101,14 +101,14 @@ export class BackupDecoder {
   private takeRecords(body: Buffer): void {
     for (const item of decodeChunk(body)) {
       if (item.type !== 'record' || !isPresent(item.key))
-        throw damagedBackup('it holds something that is not a record of the state');
+        throw damagedBackup('it contains an item that is not a state record');
       this.state.add(item.key, item.record);
       this.records += 1;
     }
   }
 
   private takeTrailer(body: Buffer): void {
-    if (body.length !== TRAILER_BYTES) throw damagedBackup('the trailer has a wrong length');
+    if (body.length !== TRAILER_BYTES) throw damagedBackup('the trailer has the wrong length');
     const records = readU53(body, 0);
     if (records !== this.records || readU53(body, U53_BYTES) !== this.state.keys)
       throw damagedBackup(`it should have ${records} records, but has ${this.records}`);
@@ -116,7 +116,7 @@ export class BackupDecoder {
       throw damagedBackup('its hash does not match');
     if (this.header !== null) this.state.check(this.header.head);
     this.state.finish();
-    if (this.blocks.pendingBytes > 0) throw damagedBackup('it goes on after its end');
+    if (this.blocks.pendingBytes > 0) throw damagedBackup('it has trailing data');
     this.through = true;
   }
 }

@@ -33,8 +33,7 @@ import { leaderFields, type StateHead, stateHeadCodec } from '@kvd/state';
 export const BACKUP_MAGIC = Buffer.from('kvd backup\n');
 export const BACKUP_FILE: BlockFile = {
   magic: BACKUP_MAGIC,
-  foreign: () =>
-    new BackupError('no-backup', 'this is not a backup of kvd, or is cut off in its first bytes'),
+  foreign: () => new BackupError('no-backup', 'this is not a kvd backup, or its first bytes are truncated'),
   damaged: damagedBackup,
 };
 /** The highest format that this program reads. */
@@ -109,9 +108,9 @@ export function decodeBackupHeader(body: Buffer): BackupHeader {
     const format = reader.readUint('format');
     // The block's checksum was valid, so this is not corruption.
     if ((format !== 1 && format !== 2) || fields !== HEADER_FIELDS[format])
-      throw newer(`format ${format}, this program reads formats up to ${BACKUP_FORMAT}`);
+      throw newer(`format ${format}, but this release reads formats up to ${BACKUP_FORMAT}`);
     const level = format === 1 ? 0 : reader.readUint('level');
-    if (level > LEVEL) throw newer(`level ${level}, this program knows levels up to ${LEVEL}`);
+    if (level > LEVEL) throw newer(`cluster version ${level}, but this release supports only up to ${LEVEL}`);
     const version = format === 1 ? '' : reader.readStr('version', VERSION_BYTES_MAX);
     const from = origin.read(reader);
     const leader = format === 1 ? NO_LEADER : leaderFields.read(reader);
@@ -124,7 +123,7 @@ export function decodeBackupHeader(body: Buffer): BackupHeader {
 }
 
 function newer(what: string): BackupError {
-  return new BackupError('newer-format', `a newer version made the backup: it has ${what}`);
+  return new BackupError('newer-format', `a newer version of kvd wrote the backup: it has ${what}`);
 }
 
 export function damagedBackup(message: string): BackupError {

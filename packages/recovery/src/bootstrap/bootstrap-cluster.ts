@@ -89,7 +89,7 @@ export async function seedDirectories(directory: string, request: SeedRequest): 
   const root = resolve(directory);
   checkRequest(request);
   if (existsSync(root) && readdirSync(root).length > 0)
-    throw new BackupError('not-empty', `${root} holds something; a new cluster goes into an empty directory`);
+    throw new BackupError('not-empty', `${root} is not empty; a new cluster requires an empty directory`);
   const members = [...request.members].sort((a, b) => a.replicaId - b.replicaId);
   const memberPaths = members.map(({ replicaId }) => join(root, `replica-${replicaId}`));
   try {
@@ -158,7 +158,8 @@ async function formatLog(
   const store = await disk.openLog(true);
   await asPromise<void>((done) => store.batch(formatLogOps(identity), done));
   // Only called when a failed log is reopened, which does not happen here.
-  const verify = (done: Done<void>): void => done(damaged('a log that is being made'), undefined);
+  const verify = (done: Done<void>): void =>
+    done(damaged('cannot verify a log that is still being created'), undefined);
   const log = new OrderedLogStore({ store, side: disk.openSide(), verify }, loaded);
   try {
     await asPromise<number>((done) => log.write(cut, done));

@@ -45,7 +45,7 @@ export interface StateSeed {
 export function seededChunk(chunk: Uint8Array, seed: StateSeed): Buffer {
   const convert = (item: SnapshotItem): SnapshotItem => {
     if (item.type === 'record' && !isPresent(item.key))
-      throw damaged('the snapshot has records of the history');
+      throw damaged('the snapshot contains history records');
     return item.type === 'head' ? { type: 'head', head: seededHead(item.head, seed) } : item;
   };
   return Buffer.concat(decodeChunk(chunk).map(convert).map(encodeItem));
@@ -62,7 +62,7 @@ function seededHead(source: StateHead, { slot, configurations, revisionStep }: S
   const refuse = (why: string): BackupError => new BackupError('bad-request', why);
   if (slot < source.appliedThrough || slot > SLOT_MAX)
     throw refuse(
-      `the new log cannot begin at slot ${slot}, because the state is of slot ${source.appliedThrough}`,
+      `the new log cannot begin at slot ${slot}, because the state is at slot ${source.appliedThrough}`,
     );
   const revision = source.revision + revisionStep;
   if (!Number.isSafeInteger(revisionStep) || revisionStep < 1 || !Number.isSafeInteger(revision))

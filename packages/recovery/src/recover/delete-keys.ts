@@ -25,7 +25,7 @@ export async function deleteKeys(state: KvState, keys: readonly Uint8Array[]): P
       throw new RecoverError('apply-failed', `the key ${quoted(key)} cannot be deleted: ${error.message}`);
     }
     if (state.get(key) !== null)
-      throw new RecoverError('bad-key', `the state refuses to delete ${quoted(key)}`);
+      throw new RecoverError('bad-key', `the state machine rejected the deletion of ${quoted(key)}`);
   }
 }
 

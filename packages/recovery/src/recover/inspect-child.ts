@@ -42,7 +42,7 @@ export async function copyInChild(
     const refused = found.find((childMessage) => childMessage.refused !== undefined)?.refused;
     if (found.some(({ copied }) => copied)) return;
     if (refused === undefined)
-      throw new RecoverError('io', `${directory} cannot be copied: the process crashed`);
+      throw new RecoverError('io', `${directory} cannot be copied: the child process crashed`);
     if (refused.kind !== 'away') throw new RecoverError(refused.kind, refused.message);
     waitOptions.onWait?.(refused.message);
     await setTimeout(RETRY_DELAY_MS, undefined, { signal: waitOptions.signal });

@@ -158,7 +158,7 @@ function rejectMismatchedSurvivors(survivors: readonly Survivor[]): void {
     if (owner !== undefined)
       throw new RecoverError(
         'twice',
-        `${owner} and ${directory} both belong to ${name}: give only the newer one`,
+        `${owner} and ${directory} both belong to ${name}: specify only the newer one`,
       );
     owners.set(name, directory);
   }
@@ -184,7 +184,7 @@ async function seed(
   { directory, members, revisionStep, deleteKeys: keys = [] }: NewCluster,
 ): Promise<SeededCluster> {
   if (replayed === null)
-    throw new RecoverError('unrecoverable', 'no state was recovered, so no new cluster can be made');
+    throw new RecoverError('unrecoverable', 'no state was recovered, so no new cluster can be created');
   const failing = plan.skipped.find(({ isRequested }) => !isRequested);
   if (failing !== undefined)
     throw new RecoverError(

@@ -83,7 +83,7 @@ export async function replay(
   if (through === 0)
     throw new RecoverError(
       'unrecoverable',
-      'no survivor has a sound state, or a log that goes back to its beginning',
+      'no survivor has an intact state, or a log that starts at slot 1',
     );
   const options = { ...DEFAULT_STATE_OPTIONS, isSkipped: skipper.isSkipped };
   const state =
@@ -132,7 +132,7 @@ async function nextEntries(
   const survivor = logFor(survivors, slot);
   if (survivor !== undefined) return logs.read(survivor, slot, survivor.chosenThrough);
   const entry = analysis.slots[slot - analysis.knownThrough - 1]?.entry;
-  if (!entry) throw damaged(`slot ${slot} is out of reach`);
+  if (!entry) throw damaged(`slot ${slot} is not in any readable log`);
   return [entry];
 }
 
@@ -144,7 +144,7 @@ class SurvivorLogs {
     const log = this.open.get(survivor) ?? (await openLog(survivor.copy));
     this.open.set(survivor, log);
     const entries = await asPromise<LogEntry[]>((done) => log.read(from, through, PAGE_BYTES_MAX, done));
-    if (entries.length === 0) throw damaged(`slot ${from} is missing in the log of ${survivor.directory}`);
+    if (entries.length === 0) throw damaged(`slot ${from} is missing from the log of ${survivor.directory}`);
     return entries;
   }
 

@@ -84,7 +84,7 @@ export class CommandSkipper {
       slot <= baseSlot
         ? `the recovery starts from a state at slot ${baseSlot}, which has applied it already; recover without this --skip`
         : `the logs can be replayed only through slot ${lastSlot}`;
-    throw new RecoverError('bad-skip', `nothing can be skipped in slot ${slot}: ${why}`);
+    throw new RecoverError('bad-skip', `cannot skip commands in slot ${slot}: ${why}`);
   }
 
   private async skipUntilItApplies(state: KvState, entry: LogEntry): Promise<void> {

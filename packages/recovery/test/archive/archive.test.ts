@@ -178,8 +178,8 @@ test('restoring to a point in time includes all changes up to that time', async 
   t.same(await at(HOUR + 59_999), ['a=1']);
   t.same(await at(HOUR + 60_000), ['a=1 min']);
   t.same(await at(HOUR + 200_000), ['a=3 min']);
-  await t.rejects(at(HOUR + 200_001), { message: /does not have/ });
-  await t.rejects(at(HOUR - 1), { message: /does not have/ });
+  await t.rejects(at(HOUR + 200_001), { message: /does not cover/ });
+  await t.rejects(at(HOUR - 1), { message: /does not cover/ });
 });
 
 test("a point in time is found even if the leader's clock was temporarily wrong", async (t) => {
@@ -280,7 +280,7 @@ test('recoverable ranges are split at log gaps, and the right base backup is cho
   t.equal(baseOf({ slot: 8 }), 4, 'the log tells when its revision was made');
   t.equal(baseOf({ slot: 9 }), 8);
   t.throws(() => baseOf({ revision: 91 }), { kind: 'out-of-range', message: /revision 40 to 90.*and/ });
-  t.throws(() => baseOf({ slot: 3 }), { message: /does not have/ });
+  t.throws(() => baseOf({ slot: 3 }), { message: /does not cover/ });
   const behind = { ...base(8), wallMs: 0 };
   t.same(expiredFilesOf([base(4), behind], [], 2 * HOUR), [], 'a base by a clock of 1970 makes nothing old');
   t.same(
@@ -355,7 +355,7 @@ test('consecutive small segments are merged, and data past its retention is dele
   t.match(await folder.list(), { bases: { length: 2 } }, 'a clock that is days ahead deletes nothing');
   await maintainArchive(folder, 0, 2 * HOUR);
   t.match(await folder.list(), { bases: [{ slot: 69 }], parts: [{ last: 71 }] });
-  await t.rejects(check(9), { message: /does not have revision 9: .*revision 68 to 70/ });
+  await t.rejects(check(9), { message: /does not cover revision 9: .*revision 68 to 70/ });
   await check(69);
   await maintainArchive(folder, 0);
   t.match(await folder.list(), { bases: { length: 1 } }, 'the present is never forgotten');

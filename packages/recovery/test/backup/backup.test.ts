@@ -186,7 +186,7 @@ test('a file that is not a backup is distinguished from a backup in a newer form
   t.match(refusalOf(later(0x92, 3, 0xc0)), { kind: 'newer-format', message: /format 3/ });
   t.match(refusalOf(later(0x9a, 2, LEVEL + 1, ...Buffer.alloc(8, 0xc0))), {
     kind: 'newer-format',
-    message: /level/,
+    message: /cluster version/,
   });
 });
 

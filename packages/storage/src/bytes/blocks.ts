@@ -66,7 +66,7 @@ export class BlockReader {
     while (this.pendingBytes >= this.#wanted) {
       const all = this.#pending.length === 1 ? (this.#pending[0] as Buffer) : Buffer.concat(this.#pending);
       const length = this.hasMagic ? all.readUInt32BE(1) : 0;
-      if (length > BODY_BYTES_MAX) throw file.damaged(`a block claims to have ${length} bytes`);
+      if (length > BODY_BYTES_MAX) throw file.damaged(`a block has the invalid length ${length}`);
       if (this.hasMagic) this.#wanted = BLOCK_HEADER_BYTES + length;
       if (all.length < this.#wanted) return;
       const taken = all.subarray(0, this.#wanted);

@@ -33,7 +33,7 @@ export class LevelReader {
 
   take(length: number): Buffer {
     const start = this.at;
-    if (length > this.bytes.length - start) throw damaged('a record of LevelDB ends too early');
+    if (length > this.bytes.length - start) throw damaged('a LevelDB record is truncated');
     this.at += length;
     return this.bytes.subarray(start, this.at);
   }

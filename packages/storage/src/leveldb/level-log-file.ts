@@ -37,7 +37,7 @@ export interface WrittenBatch {
  */
 export function batchFromEnd(file: Buffer, number: number): WrittenBatch {
   const batch = [...batchesIn(file)].at(-number);
-  if (batch === undefined) throw damaged(`a write-ahead file has fewer than ${number} batches`);
+  if (batch === undefined) throw damaged(`a LevelDB log file has fewer than ${number} batches`);
   return batch;
 }
 

@@ -124,7 +124,7 @@ function applyVersionEdit(
         break;
       }
       default:
-        throw damaged(`the MANIFEST has a change of kind ${kind}`);
+        throw damaged(`the MANIFEST has a version edit with the unknown tag ${kind}`);
     }
   }
 }

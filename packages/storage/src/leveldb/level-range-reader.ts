@@ -159,7 +159,7 @@ export class LevelRangeReader implements RangeReader {
 
 /** The error for a read that must be restarted. The data is not corrupt. */
 export function readInterruptedError(cause: Error): KvdError {
-  return new KvdError('KVD_UNAVAILABLE', `the read was interrupted and must begin again: ${cause.message}`);
+  return new KvdError('KVD_UNAVAILABLE', `the read was interrupted and must be restarted: ${cause.message}`);
 }
 
 /** `next` is the rest of the range; null at its end. */
@@ -196,7 +196,7 @@ async function pageOf(
       limit: pairs.length + 1,
     });
     if (keys.length !== pairs.length)
-      throw damaged(`${keys.length} records are where ${pairs.length} were read`);
+      throw damaged(`a scan returned ${pairs.length} records from a range that has ${keys.length}`);
   }
   return { pairs, bytes, count: pairs.length, next: restOf(range, last) };
 }

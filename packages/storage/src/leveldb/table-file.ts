@@ -41,7 +41,8 @@ export class TableFile {
   footer(): { readonly metaIndex: BlockHandle; readonly index: BlockHandle } {
     if (this.size < FOOTER_BYTES) throw damaged('it is too short for a table');
     const footer = this.read(this.size - FOOTER_BYTES, FOOTER_BYTES);
-    if (!footer.subarray(-MAGIC.length).equals(MAGIC)) throw damaged('it does not end as a table does');
+    if (!footer.subarray(-MAGIC.length).equals(MAGIC))
+      throw damaged('its footer lacks the magic number of a table');
     const places = new LevelReader(footer);
     return { metaIndex: readBlockHandle(places), index: readBlockHandle(places) };
   }
@@ -49,7 +50,8 @@ export class TableFile {
   /** Valid until the next block is read. */
   block({ offset, size }: BlockHandle): TableBlock {
     const end = offset + size + TRAILER_BYTES;
-    if (end > this.size - FOOTER_BYTES) throw damaged(`the block at ${offset} would end behind the last one`);
+    if (end > this.size - FOOTER_BYTES)
+      throw damaged(`the block at ${offset} extends past the end of the data`);
     const bytes = this.read(offset, size + TRAILER_BYTES);
     if (!hasChecksum(bytes.subarray(0, size + 1), bytes.readUInt32LE(size + 1)))
       throw damaged(`the block at ${offset} fails its checksum`);
@@ -61,7 +63,7 @@ export class TableFile {
     if (from >= 0 && from + length <= this.piece.length) return this.piece.subarray(from, from + length);
     const piece = Buffer.allocUnsafeSlow(Math.min(Math.max(length, READ_AHEAD_BYTES), this.size - offset));
     const read = withReadRetries('it', () => readFully(this.file, piece, offset));
-    if (read < length) throw damaged('it became shorter while it was read');
+    if (read < length) throw damaged('it was truncated while being read');
     this.piece = piece.subarray(0, read);
     this.start = offset;
     return this.piece.subarray(0, length);

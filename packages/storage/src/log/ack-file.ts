@@ -53,7 +53,7 @@ export class DiskSideFile implements SideFile {
 
   read(): number {
     const bytes = Buffer.alloc(SIDE_FILE_BYTES);
-    withReadRetries('the side file', () => readFully(this.fd, bytes, 0));
+    withReadRetries('the ack file', () => readFully(this.fd, bytes, 0));
     return decodeSide(bytes);
   }
 

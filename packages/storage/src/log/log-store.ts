@@ -116,7 +116,7 @@ export class OrderedLogStore implements LogStore {
    *   detected, because the ack file refers to a marker that is missing.
    */
   write(batch: Persist, done: Done<MarkerNumber>): void {
-    if (this.writing) throw new Error('S1: a write of the log is in flight');
+    if (this.writing) throw new Error('S1: another log write is still in flight');
     const { store, side } = this.parts;
     if (this.poison !== null) {
       const { poison } = this;

@@ -81,7 +81,7 @@ export class DiskWalFile implements WalFile {
     write(fd, sectors, 0, sectors.length, position, (error, written) => {
       // A copy-on-write file system needs new space even for a preallocated file.
       if (error !== null || written < sectors.length)
-        done(error ?? new StoreError('no-space', 'AHEAD took only a part of a write'), undefined);
+        done(error ?? new StoreError('no-space', 'short write to the WAL file AHEAD'), undefined);
       else if (isDsyncEnough) done(null, undefined);
       else flush(fd, (failure) => done(failure, undefined));
     });
