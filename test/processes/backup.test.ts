@@ -229,7 +229,7 @@ test('a restore that is killed halfway leaves no directory that starts as a clus
   ]).ready();
   t.match(kvd.stderr, /WARNING.*identity file is missing/);
   t.match((await http(port, 'GET', '/readyz')).status, 503);
-  t.match(await http(port, 'GET', '/v1/status'), { text: /"role":"founding".*set aside/ });
+  t.match(await http(port, 'GET', '/v1/status'), { text: /"role":"founding".*quarantined/ });
   t.equal(await kvd.kill('SIGTERM'), 0);
   const again = await kvctl([], 'snapshot', 'restore', file, '--data', data, '--peers', peers);
   t.match(again, { code: 4, stderr: /KVCTL_BACKUP_NOT_EMPTY/ });

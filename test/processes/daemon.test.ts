@@ -302,7 +302,7 @@ test('a damaged log is quarantined with a warning, and a single replica then doe
   t.ok(readdirSync(data).includes('set-aside'));
   const now = await status(port);
   t.equal(now['ready'], false);
-  t.match(now['reason'], /set aside/);
+  t.match(now['reason'], /quarantined/);
   t.equal((await http(port, 'GET', '/readyz')).status, 503);
   t.equal(
     (await http(port, 'PUT', '/v1/kv/b', { body: 'y', headers: { 'Kvd-Timeout-Ms': '300' } })).status,

@@ -205,7 +205,7 @@ test('a single replica with a corrupted log does not bootstrap a new cluster', a
   await cluster.start(1);
   const status = await cluster.waitFor('an answer', async () => (await cluster.status(1)) ?? undefined);
   t.equal(status.role, 'founding');
-  t.match(status.reason, /set aside/);
+  t.match(status.reason, /quarantined/);
   t.equal(await tryPut(cluster, 1), 503, 'it refuses writes');
   const still = await cluster.status(1);
   t.equal(still?.clusterId, '', 'it belongs to no cluster');

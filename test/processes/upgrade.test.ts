@@ -87,7 +87,11 @@ test('a 0.1.0 replica cannot join a cluster with a newer cluster version', { ski
   program = released?.kvd ?? '';
   const id = await cluster.join();
   await cluster.waitFor('the refusal in the log', () =>
-    cluster.log(id).includes(`is too old: level 0, the cluster has ${LEVEL}`) ? true : undefined,
+    cluster
+      .log(id)
+      .includes(`is too old: it supports cluster version 0, but the cluster is at version ${LEVEL}`)
+      ? true
+      : undefined,
   );
   const kv = await cluster.connect(cluster.address(1));
   await kv.put('a', '1');

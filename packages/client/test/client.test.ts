@@ -151,7 +151,7 @@ t.test('TLS is used when requested, and then for all endpoints', async (t) => {
       "endpoints: 'http://h:2' is without TLS, and the client uses TLS",
     ],
     [{ endpoints: 'h:1', tls: { ca: '/none' } }, 'tls.ca: cannot read /none: no such file or directory'],
-    [{ endpoints: 'h:1', tls: { ca: file } }, `tls.ca: ${file} is not PEM`],
+    [{ endpoints: 'h:1', tls: { ca: file } }, `tls.ca: ${file} is not in PEM format`],
     [{ endpoints: 'h:1', tls: { ca: '-----BEGIN CERTIFICATE-----' } }, /^tls\.ca: not a valid certificate/],
     [{ endpoints: 'h:1', tls: { cert: file } }, 'tls.cert: its key is missing'],
     [{ endpoints: 'h:1', tls: { key: file } }, 'tls.key: its certificate is missing'],

@@ -1,3 +1,4 @@
+/** The Multi-Paxos core, without I/O. Start reading at node.ts. */
 export * from './ballot.js';
 export * from './configuration.js';
 export type * from './context.js';

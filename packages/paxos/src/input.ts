@@ -1,4 +1,4 @@
-/** The inputs of a Paxos node: messages, ticks, I/O completions, hints, and commands from its owner. */
+/** The inputs of a Paxos node: messages, ticks, I/O completions, hints, and commands from its host. */
 import type { Message } from './messages.js';
 import type { ConfigurationAt, Identity, MarkerNumber, ReplicaId, Slot } from './types.js';
 

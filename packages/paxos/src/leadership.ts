@@ -72,7 +72,7 @@ export class Leadership {
     invariant(
       this.chosenThrough >= promises.chosenThrough,
       'S3',
-      'leading before all that is chosen is learned',
+      'leading before all chosen values are learned',
     );
     promises.forgetThrough(this.chosenThrough);
     context.election.lead(ballot);

@@ -32,8 +32,10 @@ import type {
 
 export interface NodeStatus {
   readonly phase: 'idle' | 'probing' | 'preparing' | 'leading';
+  /** May this incarnation vote? */
   readonly votes: boolean;
   readonly founded: boolean;
+  /** True if any known configuration lists this incarnation. */
   readonly named: boolean;
   readonly leader: ReplicaId;
   readonly ballot: string;
@@ -381,7 +383,7 @@ export class PaxosNode {
   }
 
   private onCut(upTo: Slot): void {
-    // The state keeper requests the truncation again when the acceptor is rebuilt.
+    // The state manager requests the truncation again when the acceptor is rebuilt.
     if (this.context.acceptor === null) return;
     // After a crash, the state may be ahead of the log.
     const through = Math.min(upTo, this.chosenThrough);

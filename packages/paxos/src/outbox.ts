@@ -17,7 +17,7 @@ export interface Envelope {
   readonly message: Message;
 }
 
-/** A request for chosen values. The owner of the node serves it from the log. */
+/** A request for chosen values. The host of the node serves it from the log. */
 export interface FetchRequest {
   readonly to: ReplicaId;
   readonly fromSlot: Slot;

@@ -181,7 +181,8 @@ export class Proposer {
 
   propose(value: Value): Slot {
     const leadership = this.leadership;
-    if (!leadership) throw new Error('propose() without leading: ask canPropose first');
+    if (!leadership)
+      throw new Error('cannot propose: this replica is not the leader; check canPropose first');
     return leadership.propose(value);
   }
 

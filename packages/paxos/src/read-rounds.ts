@@ -7,9 +7,8 @@
  *   the promises of a phase-1 quorum, and first waits until everything reported to it and a slot of its own ballot are
  *   chosen.
  */
-import type { Configuration } from './types.js';
 import { isPhase2Quorum } from './configuration.js';
-import type { Identity, Incarnation, ReplicaId, Slot } from './types.js';
+import type { Configuration, Identity, Incarnation, ReplicaId, Slot } from './types.js';
 
 interface WaitingRead {
   readonly token: number;

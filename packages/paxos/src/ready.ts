@@ -1,10 +1,10 @@
-/** The output of a Paxos node: the effects that its owner must carry out after a series of inputs. */
+/** The output of a Paxos node: the effects that its host must carry out after a series of inputs. */
 import type { Envelope, FetchRequest } from './outbox.js';
 import type { ConfirmedRead } from './read-rounds.js';
 import type { ChosenEntry, Persist, ReplicaId } from './types.js';
 
 /**
- * The work that the owner must do. `send` may be sent immediately. `sendAfterPersist` is sent when `persist` is synced,
+ * The work that the host must do. `send` may be sent immediately. `sendAfterPersist` is sent when `persist` is synced,
  * or immediately if that is null.
  */
 export interface Ready {

@@ -3,6 +3,7 @@
  * retransmitting the request delays it further. So the first timeout is twice the last response time, and each further
  * timeout is twice the previous one. (RFC 6298)
  */
+
 const BACKOFF_FACTOR_MAX = 32;
 /**
  * The maximum number of ticks for which a partly received message pauses the timer. It may be an unrelated message, and

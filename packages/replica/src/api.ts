@@ -1,4 +1,7 @@
-/** The interface between a replica and its owner (kvd or the simulator): options, ports, status, events and methods. */
+/**
+ * The interface between a replica and its host, the program that runs it (the daemon or the simulator): options, ports,
+ * status, events and methods.
+ */
 import type {
   ClusterId,
   MemberRole,
@@ -100,7 +103,7 @@ export interface ReplicaOptions {
   /** The maximum number of entries in one page of a promise. Defaults to 1,024. */
   readonly promiseEntries?: number;
   /**
-   * The cluster version that this replica supports. Defaults to LEVEL. The simulator uses it to emulate older releases.
+   * The cluster version that this replica supports. Defaults to `LEVEL`. The simulator uses it to emulate older releases.
    */
   readonly level?: number;
   /**
@@ -135,7 +138,7 @@ export interface ReplicaPorts {
   readonly core?: (options: NodeOptions, log: RecoveredLog) => PaxosNode;
 }
 
-/** A replica's own status, for GET /v1/status. */
+/** A replica's own status. Its field names are those of GET /v1/status. */
 export interface ReplicaStatus {
   readonly id: ReplicaId;
   readonly address: string;
@@ -150,6 +153,7 @@ export interface ReplicaStatus {
   readonly ballot: string;
   readonly chosenThrough: Slot;
   readonly appliedThrough: Slot;
+  /** The log is truncated through this slot. */
   readonly cutThrough: Slot;
   readonly revision: Revision;
   /** The running hash of the state at appliedThrough. */
@@ -161,6 +165,7 @@ export interface ReplicaStatus {
   readonly catchingUp?: string;
   /** Present while the replica is stuck: applying this slot has failed at least twice, and not because of the disk. */
   readonly applyFailure?: ApplyFailure;
+  /** The roles that were killed by chaos testing. */
   readonly down: readonly PaxosRole[];
   /** True if authentication is enabled, as far as this replica knows. A witness never knows. */
   readonly needsToken: boolean;
@@ -192,11 +197,11 @@ export interface ReplicaStatus {
   }[];
 }
 
-/** Events reported to the owner. Each function is called synchronously and must not throw. */
+/** Events reported to the host. Each function is called synchronously and must not throw. */
 export interface ReplicaListeners {
   /** The leader, the members or the readiness changed. */
   readonly onChange?: () => void;
-  /** Called when the cluster's id becomes known. The owner persists it with the directory's identity. */
+  /** Called when the cluster's id becomes known. The host persists it with the directory's identity. */
   readonly onCluster?: (clusterId: ClusterId) => void;
   /** The log or the state failed, or the directory was rolled back. */
   readonly onFailure?: (failure: ReplicaFailure) => void;
@@ -204,12 +209,12 @@ export interface ReplicaListeners {
   readonly onStateWork?: (work: 'flush' | 'reload') => (error: Error | null) => void;
   /** A state that was damaged or had diverged was replaced by a peer's. `reason` describes the problem. */
   readonly onStateRebuilt?: (reason: string) => void;
-  /** Called for a message that a peer's owner sent with tellOwner(). `body` is a view on the received frame. */
+  /** Called for a message that a peer's host sent with tellOwner(). `body` is a view on the received frame. */
   readonly onOwnerMessage?: (from: ReplicaId, topic: string, body: Uint8Array) => void;
 }
 
 export type ReplicaFailure =
-  /** A write of the log failed. When the owner expects it to work again, it calls recoverLog(). */
+  /** A write of the log failed. When the host expects it to work again, it calls recoverLog(). */
   | { readonly kind: 'log'; readonly error: Error }
   /** The state could not be read or written. The replica keeps voting, and repairs the state automatically. */
   | { readonly kind: 'state'; readonly error: Error }
@@ -218,9 +223,9 @@ export type ReplicaFailure =
   /** The configuration of `slot` does not include this replica, and it is no longer needed. It must stop. */
   | { readonly kind: 'removed'; readonly slot: Slot };
 
-/** The methods that the owner of a replica calls. Every call is synchronous; slow work completes through the ports. */
+/** The methods that the host of a replica calls. Every call is synchronous; slow work completes through the ports. */
 export interface ReplicaApi {
-  /** Starts the replica. Called once, after the owner has stored its reference to the replica, and before any input. */
+  /** Starts the replica. Called once, after the host has stored its reference to the replica, and before any input. */
   start(): void;
   /**
    * Called every tickMs, or twice on every second tick while isQuiet. `wallMs` is the wall-clock time. `agreedMs` is
@@ -251,25 +256,25 @@ export interface ReplicaApi {
    */
   refusalOf(needs: readonly RequiredPermission[], token: TokenId): Refusal | null;
   /**
-   * Counts a request that the owner serves itself against the token's rate limit. Returns the reason why it must wait,
+   * Counts a request that the host serves itself against the token's rate limit. Returns the reason why it must wait,
    * or null if it may be served.
    */
   takeTurn(token: TokenId): string | null;
   status(): ReplicaStatus;
   /**
-   * Sends a message to the owner of a peer. The protocol does not depend on it, and it may be lost. Returns false if it
+   * Sends a message to the host of a peer. The protocol does not depend on it, and it may be lost. Returns false if it
    * was not sent, for instance because the peer's release does not support such messages.
    */
   tellOwner(to: ReplicaId, topic: string, body: Uint8Array): boolean;
-  /** The current latency of a synced write in ms, including process stalls. The owner measures it. */
+  /** The current latency of a synced write in ms, including process stalls. The host measures it. */
   slowMs: number;
   /**
-   * Set by the owner while the disk has no space for another vote, even if no write has failed yet. Membership changes
+   * Set by the host while the disk has no space for another vote, even if no write has failed yet. Membership changes
    * are then planned without relying on this replica.
    */
   isDiskFull: boolean;
   /**
-   * Set by the owner if external readers, such as archives, copy the log: returns the next slot that the slowest of
+   * Set by the host if external readers, such as archives, copy the log: returns the next slot that the slowest of
    * them needs, or Infinity if there is none. Log truncation is postponed accordingly.
    */
   logReadFrom: () => Slot;

@@ -1,6 +1,6 @@
 /**
  * Detects changes in the core (of the leader or the members, or a rollback), and notifies the replica's components and
- * its owner.
+ * its host.
  */
 import { levelOf, type ReplicaId } from '@kvd/paxos';
 import type { ReplicaComponents } from './components.js';
@@ -62,7 +62,7 @@ export class ChangeNotifier {
   private checkForHigherBallot(): void {
     const { leadingBallot } = this.deps.node;
     if (leadingBallot === null || compareLeaders(leadingBallot, this.deps.ports.state.leader) >= 0) return;
-    this.deps.steps.because('a later leader had chosen something: it needs a higher ballot');
+    this.deps.steps.because('a later leader had already chosen a value, so it needs a higher ballot');
     this.deps.node.step({ type: 'campaign' });
   }
 

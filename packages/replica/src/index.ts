@@ -1,3 +1,4 @@
+/** A replica without I/O: drives the Paxos core, applies the log, and serves requests and watches (replica.ts). */
 export type * from './api.js';
 export type * from './leadership/retention.js';
 export type * from './ports.js';
@@ -10,5 +11,4 @@ export { DIGEST_SLOTS } from './state/state-digests.js';
 export { Replica } from './replica.js';
 export * from './wire/batch.js';
 export * from './wire/log-codec.js';
-export { decodePeerFrame, decodePeerHello, encodePeerHello, encodePeerMessage } from './wire/peer-codec.js';
 export * from './wire/peer-codec.js';

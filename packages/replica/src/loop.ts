@@ -95,7 +95,7 @@ export class Loop {
     this.drain();
   }
 
-  /** The state keeper has applied a slot. */
+  /** The state manager has applied a slot. */
   onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void {
     const { steps, ports, requests, notices, membership } = this.deps;
     steps.onApplied(entry.slot, ports.state.revision);
@@ -135,7 +135,7 @@ export class Loop {
 
   /**
    * Runs the loop; called after each input. It terminates because ports complete only asynchronously. After an error
-   * the loop never runs again, and the owner exits.
+   * the loop never runs again, and the host exits.
    */
   drain(): void {
     if (this.isRunning || this.deps.isStopped()) return;
@@ -165,7 +165,7 @@ export class Loop {
     this.drain();
   };
 
-  /** Called when an operation has completed that the owner may be waiting for. */
+  /** Called when an operation has completed that the host may be waiting for. */
   progress(): void {
     this.drain();
     this.deps.notices.changed();
@@ -199,7 +199,7 @@ export class Loop {
     notices.changed();
   }
 
-  /** Notifies the owner. */
+  /** Notifies the host. */
   onFailure(failure: ReplicaFailure): void {
     this.deps.ports.listeners?.onFailure?.(failure);
     this.progress();
@@ -213,7 +213,7 @@ export class Loop {
  */
 function asDefect(error: unknown): unknown {
   if (!(error instanceof KvdError)) return error;
-  return new Error(`a fault of this replica: ${error.code}: ${error.message}`, { cause: error });
+  return new Error(`internal error in this replica: ${error.code}: ${error.message}`, { cause: error });
 }
 
 export function orDefect<Result>(work: () => Result): Result {

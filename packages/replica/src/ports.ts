@@ -389,5 +389,5 @@ export interface Recorder {
   nowMs(): number;
 }
 
-/** Returns numbers from 0 (inclusive) to 1. The owner seeds the generator. */
+/** Returns numbers from 0 (inclusive) to 1. The host seeds the generator. */
 export type Random = () => number;

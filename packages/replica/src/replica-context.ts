@@ -31,7 +31,7 @@ export interface ReplicaContext {
   readonly clock: ClusterClock;
   /** The roles that were killed by chaos testing. */
   readonly down: Set<PaxosRole>;
-  /** These three return what the owner has set (ReplicaApi). */
+  /** These three return what the host has set (ReplicaApi). */
   readonly slowMs: () => number;
   readonly isDiskFull: () => boolean;
   readonly logReadFrom: () => Slot;

@@ -1,5 +1,5 @@
 /**
- * A replica: wires up its components and implements the methods that its owner calls. Each input goes to the components
+ * A replica: wires up its components and implements the methods that its host calls. Each input goes to the components
  * that it concerns; then the main loop (loop.ts) runs until no more progress is possible without waiting.
  *
  * The same class runs in kvd, on LevelDB and ws, and in the simulator, on virtual disks and a virtual network. It has
@@ -323,7 +323,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     });
   }
 
-  /** Called once, before any input. Reports what the replica knows to the owner, and resumes from where it stopped. */
+  /** Called once, before any input. Reports what the replica knows to the host, and resumes from where it stopped. */
   start(): void {
     this.keeper.finishInstall(this.ports.log.recovered);
     this.notices.lookAtConfiguration();
@@ -464,7 +464,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     // Another process with the same id may still be connected.
     if (this.neighbours.has(from.replicaId)) return;
     if (this.node.leader === from.replicaId)
-      this.steps.because(`the connection to replica ${from.replicaId}, which led, ended`);
+      this.steps.because(`the connection to the leader, replica ${from.replicaId}, closed`);
     this.node.step({ type: 'disconnected', peer: from.replicaId });
     this.requests.onForwardsLost(from.replicaId, 'the connection to the leader ended');
     this.loop.drain();
@@ -472,7 +472,7 @@ export class Replica implements ReplicaApi, TransportHandler {
   }
 
   campaign(): void {
-    this.steps.because('it was told to lead');
+    this.steps.because('it was instructed to campaign');
     this.node.step({ type: 'campaign' });
     this.loop.drain();
   }

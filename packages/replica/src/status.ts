@@ -74,10 +74,10 @@ function roleOf(
   if (muted !== '') return ['stopped', muted];
   if (!founded) {
     if (deps.node.knowsCluster)
-      return ['founding', 'its directory is new: it learns everything from the others'];
+      return ['founding', 'its data directory is new: it is copying all data from the other replicas'];
     const why = deps.options.mayFound
-      ? 'waits for every founding member'
-      : 'its directory was set aside: it waits for a peer that knows the cluster';
+      ? 'waiting for all founding members'
+      : 'its data directory was quarantined: it is waiting for a peer that knows the cluster';
     return ['founding', why];
   }
   if (!votes) return ['learner', whyLearner(deps)];
@@ -85,7 +85,7 @@ function roleOf(
   if (phase === 'leading') return ['leader', ''];
   if (deps.options.witness) return ['witness', ''];
   const why = deps.serving.isStateBehindLog
-    ? 'it waits for a snapshot from a peer: its log no longer has what its state lacks'
+    ? 'it is waiting for a snapshot from a peer: the slots that its state needs are no longer in its log'
     : '';
   return [phase === 'idle' ? 'follower' : 'candidate', why];
 }
@@ -97,11 +97,11 @@ function whyLearner({ node, identity, options }: StatusSources): string {
     const hint =
       node.history.names(identity) || options.founding?.length
         ? 'it was removed'
-        : 'kvctl member add makes it one';
-    return `it is no member: ${hint}`;
+        : 'add it with kvctl member add';
+    return `it is not a member: ${hint}`;
   }
   if (named.incarnation !== identity.incarnation)
-    return 'it lost its disk (the configuration names another incarnation), and does not vote until it is admitted again';
+    return 'it lost its disk (the configuration lists another incarnation), and does not vote until it is readmitted';
   return named.promoteTo === undefined ? '' : `it will be a ${named.promoteTo} when it has caught up`;
 }
 
@@ -129,7 +129,7 @@ function whyCatchingUp({ serving, node, identity, ports }: StatusSources): strin
     ({ replicaId }) => replicaId === identity.replicaId,
   );
   if (named !== undefined && named.role !== 'learner' && named.incarnation !== identity.incarnation)
-    return 'it lost its disk, and has no vote yet';
+    return 'it lost its disk, and cannot vote yet';
   if (leader === 0 || !serving.isFarBehind) return '';
   if (ports.state.appliedThrough === 0) return 'it has no data yet';
   return `it is ${serving.behind(node.peerChosenThrough(leader))} slots behind the leader`;

@@ -162,7 +162,7 @@ export class ClientSocket implements ServerFrameHandler {
       };
       ws = dialWebSocket(this.address, '/client', options, this.options.tls?.() ?? null);
     } catch (error) {
-      const message = `${this.address} is no address: ${String(error)}`;
+      const message = `${this.address} is not a valid address: ${String(error)}`;
       setImmediate(() => this.fail(new KvdError('KVD_BAD_REQUEST', message)));
       return null;
     }
@@ -189,8 +189,8 @@ export class ClientSocket implements ServerFrameHandler {
         const answer = `${response.statusCode ?? 0} ${response.statusMessage ?? ''}`.trimEnd();
         if (refusal !== null) this.fail(new KvdError(refusal.code, `${this.address}: ${refusal.message}`));
         else if (response.statusCode === 503)
-          this.fail(new KvdError('KVD_OVERLOADED', `${this.address} answered ${answer}`));
-        else this.fail(unavailable(`${this.address}: this is no kvd: it answered HTTP ${answer}`));
+          this.fail(new KvdError('KVD_OVERLOADED', `${this.address} responded with HTTP ${answer}`));
+        else this.fail(unavailable(`${this.address}: not a kvd server: it responded with HTTP ${answer}`));
       });
     });
     ws.on('error', (error) => {
@@ -208,7 +208,7 @@ export class ClientSocket implements ServerFrameHandler {
     if (this.closed) return;
     this.checked?.heard();
     try {
-      if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'a text message');
+      if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'unexpected text message');
       decodeServerFrame(bytes, this);
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;

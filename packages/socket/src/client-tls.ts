@@ -77,14 +77,14 @@ function readAll(options: TlsOptions): Pems {
 function pemOf(part: PemOption, given: string | Uint8Array): string {
   const text = typeof given === 'string' ? given : Buffer.from(given).toString('latin1');
   if (text.includes('-----BEGIN ')) return text;
-  if (typeof given !== 'string') throw new Error(`${part}: this is not PEM`);
+  if (typeof given !== 'string') throw new Error(`${part}: not in PEM format`);
   let content: string;
   try {
     content = readFileSync(given, 'latin1');
   } catch (error) {
     throw new Error(`${part}: cannot read ${given}: ${reasonOf(error)}`, { cause: error });
   }
-  if (!content.includes('-----BEGIN ')) throw new Error(`${part}: ${given} is not PEM`);
+  if (!content.includes('-----BEGIN ')) throw new Error(`${part}: ${given} is not in PEM format`);
   return content;
 }
 
@@ -103,7 +103,7 @@ function checked<T>(part: PemOption, parse: () => T): T {
     const why = reasonOf(error);
     throw new Error(
       /key values mismatch/i.test(why)
-        ? 'key: it does not belong to the certificate'
+        ? 'key: it does not match the certificate'
         : `${part}: not a valid ${part === 'key' ? 'key' : 'certificate'} (${why})`,
       { cause: error },
     );

@@ -76,7 +76,7 @@ export class DialDeadline {
     const host = address.slice(0, address.lastIndexOf(':')).replace(/^\[|\]$/g, '');
     this.isLookingUp = HAS_LOOKUP_OPTION && isIP(host) === 0;
     this.timer = this.isLookingUp
-      ? setTimeout(() => onLate(`has a name that was not looked up in ${LOOKUP_MS_MAX} ms`), LOOKUP_MS_MAX)
+      ? setTimeout(() => onLate(`could not be resolved within ${LOOKUP_MS_MAX} ms`), LOOKUP_MS_MAX)
       : this.wait();
   }
 
@@ -105,6 +105,6 @@ export class DialDeadline {
   }
 
   private wait(): NodeJS.Timeout {
-    return setTimeout(() => this.onLate(`did not answer in ${this.answerMs} ms`), this.answerMs);
+    return setTimeout(() => this.onLate(`did not respond within ${this.answerMs} ms`), this.answerMs);
   }
 }

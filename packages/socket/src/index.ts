@@ -1,3 +1,4 @@
+/** WebSocket building blocks that clients and replicas share, and a client's connection to one replica. */
 export * from './client-socket.js';
 export { type TlsDialler, tlsDialer, type TlsOptions } from './client-tls.js';
 export * from './liveness.js';

@@ -68,7 +68,7 @@ export class LivenessCheck {
     for (const entry of [...this.entries].sort((a, b) => b.unfinishedBytes - a.unfinishedBytes)) {
       if (excess <= 0) return;
       excess -= entry.unfinishedBytes;
-      entry.dead('too many unfinished messages');
+      entry.dead('too much data in incomplete messages');
     }
   }
 }

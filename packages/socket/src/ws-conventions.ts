@@ -25,7 +25,9 @@ export const CLOSE = {
   handshakeTimeout: 4007,
   tooManyStrangers: 4008,
   levelTooLow: 4009,
+  /** The peer's certificate is missing, or does not match its address. */
   notProven: 4010,
+  /** Two processes run on copies of one data directory. */
   twins: 4011,
 } as const;
 

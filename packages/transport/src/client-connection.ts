@@ -138,7 +138,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   ) {
     this.checked = listener.liveness.add(ws, socket, (reason) => this.terminate(reason));
     this.deadline = setTimeout(() => {
-      this.end(CLOSE.handshakeTimeout, 'no hello in time');
+      this.end(CLOSE.handshakeTimeout, 'timed out waiting for the hello');
     }, listener.limits.handshakeMs);
     ws.on('message', (data, isBinary) => this.onMessage(asBytes(data), isBinary));
     ws.on('error', (error) => this.broken(error.message));
@@ -183,7 +183,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
 
   onHello(hello: ClientHello): void {
     if (this.isOver()) return;
-    if (this.phase === 'open') throw new KvdError('KVD_BAD_FRAME', 'a second hello');
+    if (this.phase === 'open') throw new KvdError('KVD_BAD_FRAME', 'unexpected second hello');
     const welcome = this.listener.welcome();
     if (hello.clusterId !== '' && welcome.clusterId !== '' && hello.clusterId !== welcome.clusterId) {
       throw new KvdError('KVD_WRONG_CLUSTER', `this is cluster ${welcome.clusterId}, not ${hello.clusterId}`);
@@ -229,7 +229,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
       this.listener.handler.onWatch(this, watchId, request);
       return;
     }
-    const message = `${watchesMax} watches are open on this connection`;
+    const message = `too many watches on this connection (limit ${watchesMax})`;
     const { fromRevision: resumeRevision } = request;
     this.tell(watchId, { type: 'ended', code: 'KVD_OVERLOADED', message, resumeRevision });
   }
@@ -278,7 +278,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     if (this.isOver()) return;
     this.checked.heard();
     try {
-      if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'a text message');
+      if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'unexpected text message');
       decodeClientFrame(bytes, this);
     } catch (error) {
       this.refuse(asRefusal(error));
@@ -290,10 +290,10 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   private overload(bytes: number): string | null {
     const { requestsMax, requestBytesMax } = this.listener.limits;
     if (this.unanswered.size >= requestsMax)
-      return `${requestsMax} requests of this connection are unanswered`;
+      return `too many pending requests on this connection (limit ${requestsMax})`;
     if (this.unansweredBytes + bytes > requestBytesMax)
-      return 'too many bytes of this connection are unanswered';
-    if (!this.listener.admit(bytes)) return 'this replica holds too many bytes of unanswered requests';
+      return 'too many bytes of pending requests on this connection';
+    if (!this.listener.admit(bytes)) return 'too many bytes of pending requests on this replica';
     return null;
   }
 
@@ -304,7 +304,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     if (buffered <= 2 * this.listener.limits.bufferedHardBytes) return true;
     // Deferred, because the replica is in the middle of responding, and would be notified that the client is gone.
     this.phase = 'doomed';
-    setImmediate(() => this.terminate(`${buffered} bytes of answers unread`));
+    setImmediate(() => this.terminate(`${buffered} bytes of responses are unread`));
     return false;
   }
 
@@ -315,10 +315,10 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     let bytes = encodeResponse(requestId, response);
     const isRead = response.type !== 'result' && response.type !== 'error';
     if (isRead && buffered + bytes.length > bufferedHardBytes) {
-      const message = `${buffered} bytes of answers on this connection are unread`;
+      const message = `${buffered} bytes of responses on this connection are unread`;
       bytes = encodeResponse(requestId, errorResponse('KVD_OVERLOADED', message));
     } else if (bytes.length > CLIENT_FRAME_BYTES_MAX) {
-      const message = `the answer has ${bytes.length} bytes, at most ${CLIENT_FRAME_BYTES_MAX} can be sent`;
+      const message = `the response is too large: ${bytes.length} bytes (limit ${CLIENT_FRAME_BYTES_MAX})`;
       bytes = encodeResponse(requestId, errorResponse('KVD_TOO_LARGE', message));
     }
     this.coalescer.push(bytes);

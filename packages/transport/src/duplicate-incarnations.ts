@@ -74,7 +74,7 @@ export class DuplicateIncarnationDetector {
   async compare(peer: Identity, older: InboundPeerConnection, newer: InboundPeerConnection): Promise<void> {
     const alive = await Promise.all([older.answers(), newer.answers()]);
     if (alive.includes(false)) {
-      older.close(CLOSE.replaced, 'a newer connection of this replica took its place');
+      older.close(CLOSE.replaced, 'replaced by a newer connection from the same replica');
       return;
     }
     const { replicaId: id, incarnation } = peer;

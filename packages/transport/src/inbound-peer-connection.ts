@@ -85,7 +85,7 @@ export class InboundPeerConnection {
       ws.terminate();
     });
     this.deadline = setTimeout(
-      () => this.refuse(CLOSE.handshakeTimeout, 'no hello in time'),
+      () => this.refuse(CLOSE.handshakeTimeout, 'timed out waiting for the hello'),
       host.limits.handshakeMs,
     );
     this.boundHello();
@@ -164,7 +164,7 @@ export class InboundPeerConnection {
       length += chunk.length;
       if (this.peer !== null) this.socket.off('data', onData);
       else if (length > HELLO_BYTES_MAX) {
-        this.refuse(CLOSE.badFrame, 'more than a hello');
+        this.refuse(CLOSE.badFrame, 'too much data before the handshake');
         this.ws.terminate();
       }
     };
@@ -175,7 +175,7 @@ export class InboundPeerConnection {
     if (this.closing) return;
     this.checked.heard();
     try {
-      if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'a text message');
+      if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'unexpected text message');
       if (this.peer === null) this.onHello({ ...decodePeerHello(bytes), level: this.level, clusterLevel: 0 });
       else if (!this.isMuted) this.host.onFrame(this.peer, bytes);
     } catch (error) {

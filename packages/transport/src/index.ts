@@ -1,3 +1,4 @@
+/** A replica's WebSocket connections: the listener for clients, and the mesh among replicas. */
 export * from './client-connection.js';
 export * from './client-listener.js';
 export * from './log-limits.js';

@@ -43,18 +43,18 @@ export function checkPeerHello(
   if (theirs.replicaId === ours.replicaId) {
     const reason =
       theirs.incarnation === ours.incarnation
-        ? `replica ${ours.replicaId} was dialled by itself, or by a copy of its directory`
-        : `a second replica ${ours.replicaId}, incarnation ${theirs.incarnation}`;
+        ? `replica ${ours.replicaId} was dialed by itself, or by a copy of its data directory`
+        : `another process is running as replica ${ours.replicaId}, with incarnation ${theirs.incarnation}`;
     return { code: CLOSE.wrongIdentity, reason };
   }
   if (dialled !== null && theirs.replicaId !== dialled) {
     return {
       code: CLOSE.wrongIdentity,
-      reason: `replica ${theirs.replicaId} answers where ${dialled} was dialled`,
+      reason: `expected replica ${dialled} at this address, but found replica ${theirs.replicaId}`,
     };
   }
   if (theirs.level < ours.clusterLevel) {
-    const reason = `replica ${theirs.replicaId} is too old: level ${theirs.level}, the cluster has ${ours.clusterLevel}`;
+    const reason = `replica ${theirs.replicaId} is too old: it supports cluster version ${theirs.level}, but the cluster is at version ${ours.clusterLevel}`;
     return { code: CLOSE.levelTooLow, reason };
   }
   return null;

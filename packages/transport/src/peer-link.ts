@@ -8,7 +8,7 @@
  *
  * On a slow network link, megabytes are buffered in the sockets of both ends, and the next message waits behind them
  * for seconds. So the link tracks how much has arrived: the peer answers a ping only when it has read everything that
- * was sent before it. Meanwhile urgent messages use the connection that the peer has opened (PeerMesh.sendAhead).
+ * was sent before it. Meanwhile urgent messages use the connection that the peer has opened (`PeerMesh.sendAhead()`).
  */
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
@@ -356,7 +356,11 @@ export class PeerLink {
     if (this.full) this.full = buffered > bufferedBytesMax / 2;
     else if (buffered + bytes > bufferedBytesMax) {
       this.full = true;
-      this.log('warn', 'peer-link-full', `${buffered} bytes wait to be sent; dropping`);
+      this.log(
+        'warn',
+        'peer-link-full',
+        `${buffered} bytes are waiting to be sent; dropping further messages`,
+      );
     }
     return this.full;
   }
@@ -389,5 +393,5 @@ export class PeerLink {
 
 /** ws reports only the HTTP status of a refusal. */
 function withHint(message: string): string {
-  return message.endsWith('response: 400') ? `${message}, as from a port that takes only TLS` : message;
+  return message.endsWith('response: 400') ? `${message} (the port may accept only TLS)` : message;
 }

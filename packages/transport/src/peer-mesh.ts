@@ -2,7 +2,7 @@
  * The network among replicas: an outbound connection (PeerLink) to every peer for sending, and an inbound connection
  * from each for receiving. It notifies the replica of new connections and of arriving messages.
  *
- * Replicas that are not peers may connect too, up to strangersMax: the replica itself decides who is a member, and
+ * Replicas that are not peers may connect too, up to `strangersMax`: the replica itself decides who is a member, and
  * which of two replicas with the same id is the right one. Of several connections from one incarnation, only the newest
  * is used.
  *
@@ -65,7 +65,7 @@ export interface PeerStats extends Readonly<PeerCounts> {
   readonly bufferedBytes: number;
 }
 
-const CUT_OFF = 'cut off on purpose';
+const CUT_OFF = 'partitioned by fault injection';
 const NONE: ReadonlyMap<Incarnation, InboundPeerConnection> = new Map();
 
 export class PeerMesh implements Transport {
@@ -218,7 +218,7 @@ export class PeerMesh implements Transport {
   private whyNoUpgrade(socket: Duplex): string | null {
     if (this.closed) return 'stopping';
     if (this.cutOff) return CUT_OFF;
-    if (!hasCertificate(socket)) return 'a replica must show a certificate';
+    if (!hasCertificate(socket)) return 'a replica must present a certificate';
     return this.inbounds.size >= this.limits.incomingMax ? 'too many connections' : null;
   }
 

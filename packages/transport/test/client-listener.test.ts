@@ -296,7 +296,7 @@ test('the largest event can be sent, and the unread bytes are counted and bounde
     await turn();
   }
   t.ok(sent < 100, `cut after ${sent} MiB`);
-  t.match(log.named('client-cut')[0]?.fields['reason'], /bytes of answers unread/);
+  t.match(log.named('client-cut')[0]?.fields['reason'], /bytes of responses are unread/);
   t.equal(client.errors.length, 0, 'the other one goes on');
 });
 
@@ -431,7 +431,7 @@ test('the total size of partial messages across all clients is bounded', async (
   await until('all are in', () => listener.stats().connections === 5);
   for (const sender of senders) sender.write(clientFrame(new Uint8Array(MIB), 2 * MIB));
   await until('the excess is cut', () => listener.stats().connections <= 3);
-  t.match(log.named('client-cut')[0]?.fields['reason'], /too many unfinished messages/);
+  t.match(log.named('client-cut')[0]?.fields['reason'], /too much data in incomplete messages/);
   await turn();
   t.ok(listener.stats().connections >= 2, 'and no more than that');
 });
@@ -511,7 +511,7 @@ test('a client that reads none of many small responses is disconnected after the
   }
   await until('it is cut', () => closed.length === 1);
   t.strictSame(order, []);
-  t.match(log.named('client-cut')[0]?.fields['reason'], /bytes of answers unread/);
+  t.match(log.named('client-cut')[0]?.fields['reason'], /bytes of responses are unread/);
 });
 
 test('pending requests are bounded by count and bytes, per connection and in total', async (t) => {
@@ -550,7 +550,7 @@ test('a thousand idle clients are served, and one above the limit is refused', a
   t.equal(listener.stats().connections, 1_000);
   const oneMore = dial(t, address);
   await until('it is refused', () => oneMore.errors.length === 1);
-  t.match(oneMore.errors[0], { code: 'KVD_OVERLOADED', message: /answered 503/ });
+  t.match(oneMore.errors[0], { code: 'KVD_OVERLOADED', message: /responded with HTTP 503/ });
   state.leaderId = 2;
   listener.broadcastWelcome();
   await until('all know the new leader', () => clients.every(({ welcomes }) => welcomes[1]?.leaderId === 2));
@@ -588,9 +588,13 @@ test('a client socket reports a connection failure exactly once, with its cause'
   const { address } = await startListener(t);
   const cases = [
     [dial(t, gone.address), 'KVD_UNAVAILABLE', /ECONNREFUSED/],
-    [dial(t, 'not an address'), 'KVD_BAD_REQUEST', /is no address/],
-    [dial(t, talker.address), 'KVD_BAD_FRAME', /a text message/],
-    [dial(t, silent.address, { handshakeTimeoutMs: 100 }), 'KVD_UNAVAILABLE', /did not answer in 100 ms/],
+    [dial(t, 'not an address'), 'KVD_BAD_REQUEST', /is not a valid address/],
+    [dial(t, talker.address), 'KVD_BAD_FRAME', /unexpected text message/],
+    [
+      dial(t, silent.address, { handshakeTimeoutMs: 100 }),
+      'KVD_UNAVAILABLE',
+      /did not respond within 100 ms/,
+    ],
     [dial(t, address, { clusterId: incarnation('d') }), 'KVD_WRONG_CLUSTER', /cluster c+, not d+/],
   ] as const;
   t.ok(

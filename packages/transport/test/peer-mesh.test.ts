@@ -122,8 +122,13 @@ test('an incompatible hello is rejected with a code, a reason and one log line',
   await until('a known cluster tells it who the members are', () => node.told.links.length === 1);
   const cases = [
     ['another cluster', hello(2, { clusterId: incarnation('d') }), 4002, /belongs to cluster d+, not c+/],
-    ['a second process with our id', hello(1, { incarnation: incarnation('e') }), 4004, /a second replica 1/],
-    ['ourselves', hello(1), 4004, /dialled by itself/],
+    [
+      'a second process with our id',
+      hello(1, { incarnation: incarnation('e') }),
+      4004,
+      /another process is running as replica 1/,
+    ],
+    ['ourselves', hello(1), 4004, /dialed by itself/],
     [
       'another protocol version',
       Buffer.from('930002c0', 'hex'),
@@ -165,7 +170,10 @@ test('a peer that responds with a different id than the one dialed is rejected',
   const b = await startNode(t, 2);
   a.mesh.setPeers([{ id: 3, address: b.address }]);
   await until('it is logged', () => a.log.named('peer-refused').length === 1);
-  t.match(a.log.named('peer-refused')[0]?.fields['reason'], /replica 2 answers where 3 was dialled/);
+  t.match(
+    a.log.named('peer-refused')[0]?.fields['reason'],
+    /expected replica 3 at this address, but found replica 2/,
+  );
   t.equal(stats(a).connected, false);
 });
 
@@ -242,7 +250,7 @@ test('a peer that sends no hello, or a partial one, is disconnected', async (t) 
   const long = await bareUpgraded(t, node.address, '/peer');
   long.write(clientFrame(new Uint8Array(20_000), 1_000_000));
   await until('it is cut', () => long.closed || long.readableEnded);
-  t.match(node.log.named('peer-refused'), [{}, { fields: { reason: 'more than a hello' } }]);
+  t.match(node.log.named('peer-refused'), [{}, { fields: { reason: 'too much data before the handshake' } }]);
   t.strictSame(node.told.links, []);
 });
 
@@ -436,7 +444,9 @@ test("a replica that is dialed under another replica's id keeps its valid connec
   // Replica 3 is gone, and replica 2 has its address.
   a.mesh.setPeers([...peersOf(b), { id: 3, address: b.address }]);
   await until('a has found out', () => a.log.named('peer-refused').length > 0);
-  t.match(a.log.named('peer-refused')[0], { fields: { reason: 'replica 2 answers where 3 was dialled' } });
+  t.match(a.log.named('peer-refused')[0], {
+    fields: { reason: 'expected replica 3 at this address, but found replica 2' },
+  });
   t.strictSame(b.told.links, ['+11'], 'the connection of the first link is as it was');
 });
 
@@ -582,7 +592,7 @@ test('both ends reject a replica that does not support the cluster version', asy
   a.mesh.setCluster(incarnation('c'), 1);
   await until('they part', () => !stats(a).connected && !stats(b).connected);
   t.match(a.log.named('peer-refused')[0]?.fields, {
-    reason: /replica 2 is too old: level 0, the cluster has 1/,
+    reason: /replica 2 is too old: it supports cluster version 0, but the cluster is at version 1/,
   });
   t.match(b.log.named('peer-refused-us')[0]?.fields, { reason: /replica 2 is too old/ });
 });

@@ -40,10 +40,12 @@ interface TokenUsage {
 
 export class FairScheduler {
   private nowMs = 0;
+  /** The token that sent the latest request, and when. */
   private last = { token: NO_TOKEN, atMs: Number.NEGATIVE_INFINITY };
   /** The last time at which a token sent a request soon after another token. */
   private contendedAtMs = Number.NEGATIVE_INFINITY;
   private readonly costs = new Map<Pending, number>();
+  /** The cost of each token's commands that are in flight. */
   private readonly underWay = new UsageByOwner();
   private readonly pausedUntilMs = new Map<TokenId, number>();
   /** The cost of the reads served in this turn of the event loop, by token. */

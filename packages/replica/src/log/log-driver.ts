@@ -27,9 +27,11 @@ export class LogDriver {
    * also works on a full disk.
    */
   takesWrites = true;
+  /** The messages that wait for the current write. */
   private after: readonly Envelope[] = [];
   private writing = false;
   private reloading = false;
+  /** A write that waits for the reload to complete. */
   private held: Persist | null = null;
   private failed = false;
   private reloads: ((error: Error | null, recovered: RecoveredLog) => void)[] = [];

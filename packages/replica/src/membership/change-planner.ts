@@ -36,6 +36,7 @@ export type Resolution =
 const nothing = (message: string): Resolution => ({ type: 'nothing', message });
 const refused = (message: string): Resolution => ({ type: 'refused', message });
 
+/** Plans a requested change, starting from the latest configuration. */
 export function resolve(change: MemberChange, standing: ProgressTracker): Resolution {
   const { configuration } = standing.latest;
   const { members } = configuration;

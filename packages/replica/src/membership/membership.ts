@@ -53,15 +53,19 @@ export class Membership {
   private readonly guard: WitnessGuard;
   private readonly transfer: LeadershipTransfer;
   private ticks = 0;
+  /** The configuration that this leader has proposed, until its slot is applied. */
   private proposed: {
     readonly slot: Slot;
     readonly configuration: Configuration;
     readonly asked: Pending | null;
   } | null = null;
+  /** The slot of the latest configuration whose change is known to be complete. */
   private doneSlot: Slot = 0;
+  /** The incarnations that any configuration has listed since this process started. */
   private readonly everListed = new Set<string>();
   /** The last tick at which a change was still in progress. */
   private changingAt = 0;
+  /** The requested changes that wait to be executed, oldest first. */
   private asked: { readonly pending: Pending; readonly query: MembersQuery; readonly atTick: number }[] = [];
   /** The confirmed round as of the last check. A leader dismisses replicas only after a newer round is confirmed. */
   private dismissalRound = 0;
@@ -411,6 +415,7 @@ export class Membership {
     return this.propose(next, what, null);
   }
 
+  /** Records why an automatic change for this member has to wait, and logs it occasionally. */
   private refuse(id: ReplicaId, reason: string): false {
     this.notes.set(id, reason);
     if ((this.ticks / this.standing.reportTicks) % TRACE_EVERY === 0)

@@ -70,7 +70,7 @@ export class ProgressTracker {
   /** The latest configuration. Must only be read on a replica that has one. */
   get latest(): ConfigurationAt {
     const { latest } = this.node.history;
-    if (!latest) throw new Error('asked about members before there are any');
+    if (!latest) throw new Error('cannot read the members: no configuration is known yet');
     return latest;
   }
 

@@ -92,9 +92,9 @@ export class WitnessGuard {
    *   may have been truncated or skipped. When the first witness is added, that applies to all data voters. Those that
    *   already are data voters alongside a witness bound all truncations anyway. (W1, W3)
    * Why it is enough to hold `through`: without a witness, no replica truncates within alpha slots of what it knows. A
-   * replica that does not know this configuration yet therefore truncates below `proposed slot - alpha`, and all new
-   * data voters hold everything through there. With little in flight, a brief pause of other proposals is enough for
-   * that.
+   *   replica that does not know this configuration yet therefore truncates below `proposed slot - alpha`, and all new
+   *   data voters hold everything through there. With little in flight, a brief pause of other proposals is enough for
+   *   that.
    */
   hindranceOf(next: Configuration): ProposalBlocker | null {
     const { node, standing } = this;

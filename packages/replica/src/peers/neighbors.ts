@@ -13,6 +13,7 @@ export interface Neighbor {
   readonly address: string;
   /** The highest cluster version that the replica supports. */
   readonly level: number;
+  /** The number of open connections from this incarnation. */
   links: number;
 }
 

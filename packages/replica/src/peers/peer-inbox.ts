@@ -56,6 +56,7 @@ export class PeerInbox {
   /** Handles a message of the Paxos protocol itself. */
   private stepCore(from: Identity, marker: MarkerNumber, message: Message): void {
     const { steps, keeper, node, membership, notices } = this.deps;
+    // The daemon recognizes a leadership transfer by the words "handed over", for its metrics.
     if (message.type === 'take-over') steps.because(`replica ${from.replicaId} handed over to it`);
     keeper.onPeerMessage(from.replicaId, message);
     steps.onMessage(from.replicaId, message);

@@ -44,7 +44,8 @@ export class OwnRequests {
     const reply = (_: number, response: Response): void => {
       if (response.type === 'entry')
         answer({ type: 'revision', revision: response.revision, isRepeated: (pending?.attempts ?? 1) > 1 });
-      else if (response.type !== 'error') throw new Error(`"now" was answered with a ${response.type}`);
+      else if (response.type !== 'error')
+        throw new Error(`unexpected response to a request for the current revision: ${response.type}`);
       else if (response.code === 'KVD_LEVEL_TOO_LOW') answer({ type: 'not-asked' });
       else {
         const code = response.code === 'KVD_TIMEOUT' ? 'KVD_UNAVAILABLE' : response.code;

@@ -95,7 +95,7 @@ export class SnapshotReceiver {
     const { receiving } = this;
     if (receiving?.from !== from || receiving.snapshotId !== snapshotId || receiving.installing) return;
     if (snapshotId === 0) this.handler.onRefused(from);
-    this.end(receiving, 'the sender gave up', false);
+    this.end(receiving, 'the sender aborted the transfer', false);
   }
 
   tick(): void {
@@ -104,7 +104,7 @@ export class SnapshotReceiver {
     if (!receiving || receiving.busy) return;
     receiving.silentTicks += 1;
     const isGone = receiving.silentTicks > GONE_RESENDS * this.resendTicks && !this.isConnected(receiving);
-    if (isGone || receiving.silentTicks > this.timeoutTicks) this.abort('the sender is silent');
+    if (isGone || receiving.silentTicks > this.timeoutTicks) this.abort('the sender is not responding');
     else if (this.patience.tick()) this.ask(receiving);
   }
 

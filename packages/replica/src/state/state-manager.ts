@@ -260,8 +260,9 @@ export class StateKeeper {
    *   assume that we have them.
    */
   objectionTo(slot: Slot): string {
-    if (this.trust.isTrusted && slot <= this.ports.state.appliedThrough) return 'the state is newer already';
-    return slot < this.cutter.cutThrough ? 'the log is cut above the snapshot' : '';
+    if (this.trust.isTrusted && slot <= this.ports.state.appliedThrough)
+      return 'the current state is not older than the snapshot';
+    return slot < this.cutter.cutThrough ? 'the log is already truncated beyond the snapshot' : '';
   }
 
   private onInstalled(slot: Slot, configurations: readonly ConfigurationAt[]): void {

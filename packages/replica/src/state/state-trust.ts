@@ -1,6 +1,6 @@
 /**
  * Tracks whether this replica trusts its own state, and how the state is to be repaired if not. All transitions are
- * here; StateKeeper executes the repairs that they call for.
+ * here; `StateKeeper` executes the repairs that they call for.
  *
  *               it fails                      it is read and trusted
  *     trusted ------------> reload --> reloading ---------------------> trusted

@@ -63,6 +63,7 @@ export class WatchGroup {
   constructor(
     readonly from: Uint8Array,
     readonly to: Uint8Array,
+    /** Identifies the range in maps. */
     readonly text: string,
   ) {}
 

@@ -63,7 +63,7 @@ export function encodeBatch(batch: Batch): Uint8Array {
   if (commands.length > BATCH_COMMANDS_MAX || commandBytes > BATCH_BYTES_MAX) {
     throw new KvdError(
       'KVD_INTERNAL',
-      `a batch of ${commands.length} commands, ${commandBytes} bytes is too large`,
+      `batch is too large: ${commands.length} commands, ${commandBytes} bytes`,
     );
   }
   writer.begin(HEADER_BYTES_MAX + commandBytes + commands.length * COMMAND_HEADER_BYTES_MAX);

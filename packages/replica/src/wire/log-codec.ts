@@ -86,7 +86,7 @@ const plainConfiguration = fields<Omit<Configuration, 'level'>>({
     (out, members) => memberList.write(out, members),
     (reader) => {
       const members = memberList.read(reader);
-      if (members.length === 0) reader.refuse('a configuration has at least one member');
+      if (members.length === 0) reader.refuse('a configuration must have at least one member');
       refuseDescending(
         reader,
         'members',
@@ -166,12 +166,12 @@ function readMember(reader: MsgpackReader): Member {
   const { width } = plainMember;
   const length = reader.readArrayHeader(width + 2, 'member');
   if (length !== width && length !== width + 2)
-    reader.refuse(`a member has ${width} or ${width + 2} fields, not ${length}`);
+    reader.refuse(`invalid member: expected ${width} or ${width + 2} fields, got ${length}`);
   const member = plainMember.read(reader);
   if (length === width) return member;
   const promoteTo = role.read(reader);
   if (member.role !== 'learner' || promoteTo === 'learner')
-    return reader.refuse('a learner is promoted to voter or witness, and nobody else is');
+    return reader.refuse('invalid promotion: only a learner can be promoted, and only to voter or witness');
   const replaces = reader.readUint('replaced id', REPLICA_ID_MAX);
   return { ...member, promoteTo, ...(replaces > 0 && { replaces }) };
 }
@@ -190,14 +190,16 @@ function writeConfiguration(out: MsgpackWriter, configuration: Configuration): v
 function readConfiguration(reader: MsgpackReader): Configuration {
   const { width } = plainConfiguration;
   const length = reader.readArrayHeader(width + 1, 'configuration');
-  if (length < width) reader.refuse(`a configuration has ${width} or ${width + 1} fields, not ${length}`);
+  if (length < width)
+    reader.refuse(`invalid configuration: expected ${width} or ${width + 1} fields, got ${length}`);
   const configuration = plainConfiguration.read(reader);
-  if (configuration.alpha === 0) reader.refuse('alpha is at least 1');
+  if (configuration.alpha === 0) reader.refuse('alpha must be at least 1');
   if (configuration.acceptQuorum > configuration.members.length)
-    reader.refuse(`an accept quorum of ${configuration.acceptQuorum} is more than there are members`);
+    reader.refuse(`an accept quorum of ${configuration.acceptQuorum} exceeds the number of members`);
   if (length === width) return configuration;
   const level = reader.readUint('level');
-  if (level === 0 || level > LEVEL) reader.refuse(`level ${level}, this version knows 1 to ${LEVEL}`);
+  if (level === 0 || level > LEVEL)
+    reader.refuse(`unsupported cluster version ${level}: this release supports 1 to ${LEVEL}`);
   return { ...configuration, level };
 }
 

@@ -351,10 +351,10 @@ export function decodePeerHello(bytes: Uint8Array): PeerHello {
   const reader = new MsgpackReader(bytes);
   const length = reader.readArrayHeader(HELLO_FIELDS_MAX, 'peer-hello');
   const type = reader.readUint('type');
-  if (type !== HELLO) reader.refuse(`a peer-hello expected, not a message of type ${type}`);
+  if (type !== HELLO) reader.refuse(`expected a peer-hello, got a message of type ${type}`);
   const theirs = readHello(reader, length, hello, 'peer-hello');
   reader.end('peer-hello');
-  if (theirs.replicaId === 0) reader.refuse('a replica id is at least 1');
+  if (theirs.replicaId === 0) reader.refuse('invalid replica id: must be at least 1');
   if (Buffer.byteLength(theirs.address) > ADDRESS_BYTES_MAX) reader.refuse('the address is too long');
   return { type: 'peer-hello', ...theirs };
 }
