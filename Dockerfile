@@ -1,5 +1,5 @@
 # Build and final stage are the same base image, so that what was built for one libc and node runs on it.
-FROM node:22-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 WORKDIR /app
 ENV CI=true
 # Dependencies first: this layer is built again only when the lock file changes.
@@ -17,7 +17,7 @@ RUN rm -r node_modules packages/*/node_modules \
  && find packages -type f \( -name '*.map' -o -name '*.d.ts' -o -name '*.tsbuildinfo' -o -name 'tsconfig.json' \) -delete \
  && find node_modules -path '*/prebuilds/*' -type d -not -name "linux-$(node -p process.arch)*" -prune -exec rm -r {} +
 
-FROM node:22-bookworm-slim
+FROM node:26-bookworm-slim
 WORKDIR /app
 ENV NODE_ENV=production PATH=/app/bin:$PATH KVD_DATA=/data KVD_LISTEN=0.0.0.0:15000
 # Or the C library keeps several times the memory that large values need.

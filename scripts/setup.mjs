@@ -158,6 +158,15 @@ function removeOrphans() {
     const stem = file.replace(/\.(js|d\.ts)(\.map)?$/, '');
     if (stem !== file && !expected.has(stem)) fs.rmSync(path.join(root, file));
   }
+  // Git leaves the ignored directories of a package that was removed or renamed.
+  for (const entry of fs.readdirSync(path.join(root, 'packages'), { withFileTypes: true })) {
+    const directory = path.join(root, 'packages', entry.name);
+    if (
+      entry.isDirectory() &&
+      fs.readdirSync(directory).every((name) => ['dist', 'node_modules'].includes(name))
+    )
+      fs.rmSync(directory, { recursive: true });
+  }
 }
 
 function packages() {

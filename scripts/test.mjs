@@ -4,9 +4,9 @@
 // A test is what a test file declares at its top level. A file that fails without a failed test (it crashed, timed out,
 // declared none) counts as one failed test. Arguments are test files, or folders of them: `npm test -- test/sim`.
 //
-// With KVD_OTHER_NODE=24 what depends most on the version of Node.js runs a second time, on that one.
+// With KVD_OTHER_NODE=26, the files of `npm test` run a second time, on that major version of Node.js.
 //
-// The simulator needs nothing but a processor. It takes what the others leave, so that no core is idle.
+// The simulator is CPU-bound. It runs at low priority beside the other tests, so that no core is idle.
 import { readFileSync } from 'node:fs';
 import { availableParallelism, constants } from 'node:os';
 import path from 'node:path';
@@ -17,41 +17,38 @@ import { setup, SetupError } from './setup.mjs';
 import { isIn, isLong, LONG, testFiles } from './lib/suites.mjs';
 
 const isSimulated = (file) => file.startsWith('test/sim/');
-/** What fails on purpose and judges the time it takes. */
+/** Tests that inject faults and assert on how long recovery takes. They run alone. */
 const isTimed = (file) => file.startsWith('test/cluster/');
-/** What takes longest, each for a minute and more: the others fill the gaps that it leaves at the end. */
+/** The slowest files. They start first, so that the others fill the gaps at the end. */
 const isSlow = (file) => file.startsWith('test/processes/');
 const isQuick = (file) => !isSimulated(file) && !isTimed(file) && !isSlow(file);
-/**
- * Tests of what depends on the version of Node.js: HTTP, WebSockets, processes and signals, and the whole
- * program.
- */
-const DEPENDS_ON_NODE = [
-  'test/processes/daemon.test.ts',
-  'test/processes/kvctl-data.test.ts',
-  'packages/transport/test/client-listener.test.ts',
-  'packages/transport/test/peer-mesh.test.ts',
-  'packages/kvd/test/http.test.ts',
-  'packages/kvd/test/http-watch.test.ts',
-];
+/** Long files that also run on the other version of Node.js, because signals and terminals differ between versions. */
+const DEPENDS_ON_NODE = ['test/processes/daemon.test.ts', 'test/processes/kvctl-data.test.ts'];
 
 const totals = { passed: 0, failed: 0, skipped: 0 };
 /** The beginning of each report of a failure. They are repeated at the end, where nobody has to search for them. */
 const failures = [];
 const FAILURES = '\nWhat failed:\n';
 const LINES_OF_A_FAILURE = 12;
-if (process.env.KVD_EARLIER_RUN) goOnFrom(readFileSync(process.env.KVD_EARLIER_RUN, 'utf8'));
+if (process.env.KVD_EARLIER_RUN) continueFrom(readFileSync(process.env.KVD_EARLIER_RUN, 'utf8'));
 let interrupted = false;
 let progress;
 /** Imported after the set-up, because it needs an installed package. */
 let runTestFile;
+let bundle;
 
 try {
   await setup();
   ({ runTestFile } = await import('./lib/test-file.mjs'));
-  await runAll(chosen(testFiles(), process.argv.slice(2)));
+  const { TestBundle } = await import('./lib/bundle-tests.mjs');
+  const files = chosen(testFiles(), process.argv.slice(2));
+  bundle = new TestBundle();
+  await bundle.build(files);
+  await runAll(files);
 } catch (error) {
   fail(error instanceof SetupError ? `setup: ${error.message}` : error.stack);
+} finally {
+  bundle?.remove();
 }
 if (process.env.KVD_LINT_FAILED === '1') fail('lint, see above');
 const skipped = totals.skipped > 0 ? `, ${totals.skipped} skipped` : '';
@@ -59,12 +56,12 @@ if (failures.length > 0) console.log(FAILURES + failures.join('\n'));
 console.log(`${totals.passed} passed, ${totals.failed} failed${skipped}`);
 process.exitCode = totals.failed > 0 ? 1 : 0;
 
-/** Takes over the counts and the failures of an earlier run from what it printed. */
-function goOnFrom(output) {
+/** Reads the counts and the failures of an earlier run from its output. */
+function continueFrom(output) {
   const counts = output.trimEnd().split('\n').at(-1);
   for (const [, count, kind] of counts.matchAll(/(\d+) (passed|failed|skipped)/g))
     totals[kind] += Number(count);
-  if (!/^\d+ passed/.test(counts)) fail('the earlier run did not come to its end');
+  if (!/^\d+ passed/.test(counts)) fail('the earlier run did not finish');
   else if (output.includes(FAILURES))
     failures.push(
       output.slice(output.lastIndexOf(FAILURES) + FAILURES.length, output.lastIndexOf(counts) - 1),
@@ -73,38 +70,43 @@ function goOnFrom(output) {
 
 async function runAll(files) {
   const major = process.env.KVD_OTHER_NODE;
-  const again = major ? files.filter((file) => DEPENDS_ON_NODE.includes(file)) : [];
+  const again = major ? files.filter((file) => !isLong(file) || DEPENDS_ON_NODE.includes(file)) : [];
   progress = new Progress(files.length + again.length);
   // The longest first, so that no core is idle at the end: by chance the order of their names, backwards.
   const simulated = files.filter(isSimulated).reverse();
   // A long file runs whole clusters. With less than a core for it, leaders change for lack of processor time.
   const jobs = files.some(isLong) ? Math.min(3, availableParallelism()) : 3;
   const others = async () => {
-    await inTurn([...files.filter(isSlow), ...files.filter(isQuick)], jobs);
+    await runConcurrently([...files.filter(isSlow), ...files.filter(isQuick)], jobs);
     if (again.length > 0) await runAgain(again, jobs, major);
-    await inTurn(files.filter(isTimed), 1);
+    await runConcurrently(files.filter(isTimed), 1);
   };
-  await Promise.all([inTurn(simulated, 2, constants.priority.PRIORITY_LOW), others()]);
+  await Promise.all([runConcurrently(simulated, 2, constants.priority.PRIORITY_LOW), others()]);
   progress.end();
   if (interrupted) fail('interrupted');
 }
 
 async function runAgain(files, jobs, major) {
   try {
-    await inTurn(files, jobs, constants.priority.PRIORITY_NORMAL, await otherNode(major));
+    await runConcurrently(files, jobs, constants.priority.PRIORITY_NORMAL, await otherNode(major));
   } catch (error) {
     fail(`Node.js ${major}: ${error.message}`);
   }
 }
 
-/** `jobs` at a time. */
-async function inTurn(files, jobs, priority = constants.priority.PRIORITY_NORMAL, node = process.execPath) {
+/** Runs the files, `jobs` at a time. */
+async function runConcurrently(
+  files,
+  jobs,
+  priority = constants.priority.PRIORITY_NORMAL,
+  node = process.execPath,
+) {
   const waiting = [...files];
   const work = async () => {
     while (waiting.length > 0 && !interrupted) {
       const file = waiting.shift();
       progress.begin(file);
-      const result = await runTestFile(file, priority, node);
+      const result = await runTestFile(file, bundle.moduleOf(file), priority, node);
       interrupted ||= result.interrupted;
       for (const kind of Object.keys(totals)) totals[kind] += result[kind];
       progress.done(file, result.report);
@@ -120,7 +122,7 @@ function chosen(files, args) {
   const names = args.filter((name) => !name.startsWith('--'));
   if (names.length > 0) return named(files, names);
   if (args.includes('--all')) return args.includes('--rest') ? files.filter(isLong) : files;
-  console.log('What takes long is left to `npm run test:all`:');
+  console.log('These long suites run only with `npm run test:all`:');
   for (const [name, what] of Object.entries(LONG)) console.log(`  ${name.padEnd(44)} ${what}`);
   return files.filter((file) => !isLong(file));
 }
@@ -128,7 +130,8 @@ function chosen(files, args) {
 function named(files, names) {
   const wanted = names.map((name) => path.relative(root, path.resolve(name)).replaceAll(path.sep, '/'));
   for (const [index, name] of wanted.entries()) {
-    if (!files.some((file) => isIn(file, name))) fail(`${names[index]} is no test file, nor a folder of any`);
+    if (!files.some((file) => isIn(file, name)))
+      fail(`${names[index]} is neither a test file nor a directory with test files`);
   }
   return files.filter((file) => wanted.some((name) => isIn(file, name)));
 }

@@ -103,7 +103,7 @@ for (const name of packageNames()) {
     }
     for (const file of sourceFiles(name)) {
       for (const specifier of importsOf(file)) {
-        const problem = judgeImport(name, allowed, declared, file, specifier);
+        const problem = checkImport(name, allowed, declared, file, specifier);
         if (problem) problems.push(`${file} imports ${specifier}: ${problem}`);
       }
     }
@@ -135,7 +135,7 @@ for (const name of Object.keys(deterministic)) {
 }
 
 test('the Sender uses no clock, timer, randomness or promise', (t) => {
-  const files = sourceFiles('protocol').filter((file) => file.includes('/sender/'));
+  const files = sourceFiles('client').filter((file) => file.includes('/core/'));
   t.ok(files.length > 0);
   t.strictSame(files.flatMap(impuritiesOf), []);
   t.end();
@@ -253,6 +253,14 @@ test('every bug that tests plant in processes finds its target, and only in the 
   t.ok(plants.every((plant) => plant.wasInstalled()));
 });
 
+test('the Docker image ships the version of Node.js that CI tests', (t) => {
+  const read = (file: string): string => fs.readFileSync(path.join(root, file), 'utf8');
+  const [, tested] = /KVD_OTHER_NODE=(\d+)/.exec(read('.ci/run')) ?? [];
+  const shipped = [...read('Dockerfile').matchAll(/^FROM node:(\d+)/gm)].map(([, major]) => major);
+  t.strictSame(shipped, [tested, tested]);
+  t.end();
+});
+
 test('the check for nondeterministic code finds every forbidden name', (t) => {
   const found = (text: string) => impurities('x.ts', text).map((line) => line.split(' ').at(-1));
   t.strictSame(found('const a = Date.now() + performance.now();'), ['Date', 'performance']);
@@ -296,7 +304,7 @@ function linkedCheckout(directory: string, tests: Readonly<Record<string, string
   return checkout;
 }
 
-function judgeImport(
+function checkImport(
   name: string,
   allowed: readonly string[],
   declared: readonly string[],

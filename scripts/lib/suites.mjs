@@ -15,7 +15,6 @@ export const LONG = {
   'packages/etcd/test/clients.test.ts': "programs on etcd's clients, while leaders are killed",
   'packages/checker/test/transactions.test.ts': 'histories of transactions, drawn at random',
   'packages/kvctl/test/options.test.ts': 'every option of every command',
-  'packages/paxos/test/exhaustive.test.ts': 'every order of events of small clusters',
   'packages/directory/test': 'damaged directories and failing disks',
   'packages/storage/test/leveldb': "what LevelDB's tables hold after months",
   'packages/recovery/test/recover': 'recovery from disks of which each has lost something else',

@@ -2,7 +2,6 @@
 import { writeFileSync } from 'node:fs';
 import { setPriority } from 'node:os';
 import path from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { inspect } from 'node:util';
 import { Parser } from 'tap-parser';
 import { root, run } from './run.mjs';
@@ -19,7 +18,7 @@ const fileS = 4_500;
  * this much later.
  */
 const graceS = 60;
-const typescript = pathToFileURL(path.join(root, 'test/support/typescript.mjs')).href;
+const main = path.join(root, 'scripts/lib/test-main.mjs');
 
 /**
  * Sets the priority of a test file's process. Linux divides the processor among sessions first, and each test
@@ -35,10 +34,12 @@ function prioritize(pid, priority) {
 }
 
 /**
- * Runs a test file. Resolves with the numbers of passed, failed and skipped tests and a report. `node` is the
- * Node.js that runs the file and the programs that it starts.
+ * Runs a test file. Resolves with the numbers of passed, failed and skipped tests and a report.
+ *
+ * @param bundle the compiled file (bundle-tests.mjs)
+ * @param node the Node.js that runs the file and the programs that it starts
  */
-export async function runTestFile(file, priority, node = process.execPath) {
+export async function runTestFile(file, bundle, priority, node = process.execPath) {
   const counts = { passed: 0, failed: 0, skipped: 0 };
   const notes = [];
   const failures = [];
@@ -52,7 +53,7 @@ export async function runTestFile(file, priority, node = process.execPath) {
   parser.on('extra', (text) => failures.push(indent(text.trimEnd(), 6)));
 
   const startedAt = performance.now();
-  const { exitCode, interrupted } = await runInScratch(node, file, (child) => {
+  const { exitCode, interrupted } = await runInScratch(node, file, bundle, (child) => {
     prioritize(child.pid, priority);
     child.stdout.pipe(parser);
     child.stderr.on('data', (text) => notes.push(text));
@@ -71,7 +72,7 @@ export async function runTestFile(file, priority, node = process.execPath) {
   const told = Object.entries(counts)
     .filter(([, count]) => count > 0)
     .map(([kind, count]) => `${count} ${kind}`);
-  const where = node === process.execPath ? '' : ' on the other Node.js';
+  const where = node === process.execPath ? '' : ' on the LTS release of Node.js';
   const state = counts.failed > 0 ? 'FAIL' : interrupted ? 'stop' : 'ok  ';
   const title = `${state}  ${file}${where}  ${told.join(', ')}`;
   const report = [
@@ -83,11 +84,11 @@ export async function runTestFile(file, priority, node = process.execPath) {
 }
 
 /** Runs the file with a temporary folder of its own, which goes in any case. */
-async function runInScratch(node, file, onSpawn) {
+async function runInScratch(node, file, bundle, onSpawn) {
   const scratch = new Scratch(file);
   let killer;
   try {
-    return await run(node, ['--enable-source-maps', `--import=${typescript}`, file], {
+    return await run(node, ['--enable-source-maps', main, file, bundle], {
       env: {
         ...withoutTap(process.env),
         PATH: `${path.dirname(node)}${path.delimiter}${process.env.PATH}`,

@@ -353,5 +353,8 @@ t.test("auth recover issues a new admin token only with access to a replica's da
   t.match(await kvctl(['auth', 'recover', '--data', cluster.dir]), { code: 2, stderr: /data directory/ });
   t.equal((await kvctl(['auth', 'disable'], recovered)).code, 0);
   t.equal(await status(1, '/v1/kv/a/1'), 200, 'rights are off');
-  t.match(await kvctl(['auth', 'recover', '--data', data]), { code: 4, stderr: /authentication is disabled/ });
+  t.match(await kvctl(['auth', 'recover', '--data', data]), {
+    code: 4,
+    stderr: /authentication is disabled/,
+  });
 });

@@ -24,7 +24,7 @@ const cache = path.join(root, 'node_modules/.cache/kvd-releases');
 export function releasedProgram(commit: string): { readonly kvd: string; readonly kvctl: string } | null {
   const directory = path.join(cache, commit);
   if (!existsSync(directory)) {
-    if (!isThere(commit)) return null;
+    if (!hasCommit(commit)) return null;
     mkdirSync(cache, { recursive: true });
     const made = mkdtempSync(`${directory}-`);
     make(commit, made);
@@ -39,7 +39,7 @@ export function releasedProgram(commit: string): { readonly kvd: string; readonl
   return { kvd: path.join(directory, 'bin/kvd'), kvctl: path.join(directory, 'bin/kvctl') };
 }
 
-function isThere(commit: string): boolean {
+function hasCommit(commit: string): boolean {
   try {
     execFileSync('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: root, stdio: 'ignore' });
     return true;
@@ -80,11 +80,15 @@ function install(directory: string, name: string): void {
     const link = path.join(place, 'node_modules', dependency);
     mkdirSync(path.dirname(link), { recursive: true });
     const [scope, own = ''] = dependency.split('/');
-    const target =
-      scope === '@kvd'
-        ? path.join(directory, 'packages', own)
-        : path.join(root, 'packages', name, 'node_modules', dependency);
+    const target = scope === '@kvd' ? path.join(directory, 'packages', own) : installedAt(dependency, name);
     // Relative, because the directory is renamed when it is complete.
     symlinkSync(path.relative(path.dirname(link), target), link);
   }
+}
+
+/** Finds an installed library. The package that needed it in an earlier release may have been renamed or split. */
+function installedAt(library: string, neededBy: string): string {
+  const packages = [neededBy, ...readdirSync(path.join(root, 'packages'))].map((name) => `packages/${name}`);
+  const candidates = [...packages, '.'].map((each) => path.join(root, each, 'node_modules', library));
+  return candidates.find((each) => existsSync(each)) ?? path.join(root, 'node_modules', library);
 }

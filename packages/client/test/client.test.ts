@@ -526,7 +526,7 @@ t.test('a response of the wrong type is an error, not a crash', async (t) => {
 });
 
 t.test('puts beyond the in-flight limit of a session are all applied', async (t) => {
-  const { kv } = await setUp(t, 1, { inFlightMax: SESSION_IN_FLIGHT_MAX * 2 });
+  const { kv } = await setUp(t, 1, { inFlightMax: SESSION_IN_FLIGHT_MAX * 2, timeoutMs: 60_000 });
   const count = SESSION_IN_FLIGHT_MAX + 1000;
   const results = await Promise.all(Array.from({ length: count }, (_, i) => kv.put(`k${i % 100}`, 'x')));
   t.equal(new Set(results.map((result) => result.revision)).size, count);

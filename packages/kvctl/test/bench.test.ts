@@ -1,6 +1,7 @@
 /** Tests the parts of `kvctl bench` that need no cluster: pacing, measurement, the report, and usage errors. */
 import { KvdError } from '@kvd/client';
 import { PassThrough } from 'node:stream';
+import { text as readAll } from 'node:stream/consumers';
 import t from 'tap';
 import { Meter } from '../../bench/src/load/meter.js';
 import { ClosedLoop, OpenLoop } from '../../bench/src/load/pacer.js';
@@ -288,7 +289,7 @@ t.test('progress: shows a bar on a terminal, and nothing elsewhere', async (t) =
     progress.begin({ ...phase, name: 'measuring' });
     progress.end();
     progress.end();
-    const written = String(stream.read() ?? '');
+    const written = await readAll(stream.end());
     if (isTTY) t.match(written, /loading.*measuring/s);
     else t.equal(written, '');
   }
