@@ -1,5 +1,5 @@
-// node scripts/console-pictures.mjs: makes the pictures of the console in docs/images, from a cluster that it starts,
-// uses and stops. Needs Chromium.
+// node scripts/console-pictures.mjs: takes the screenshots of the console in docs/images, on a temporary local
+// cluster. Requires Chromium.
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import fs from 'node:fs';
@@ -15,10 +15,10 @@ const BYTES_MAX = 150_000;
 /** The charts have a value for each 15 s. */
 const CHART_MS = 100_000;
 const images = path.join(root, 'docs/images');
-const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'kvd-pictures-'));
+const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'kvd-pictures-'));
 const kvctl = (...words) =>
   execFileSync(process.execPath, [path.join(root, 'bin/kvctl'), ...words], { encoding: 'utf8' });
-const cluster = (...words) => kvctl('cluster', '--dir', folder, ...words);
+const cluster = (...words) => kvctl('cluster', '--dir', directory, ...words);
 
 const port = await freePort();
 const endpoints = `127.0.0.1:${port}`;
@@ -28,47 +28,47 @@ const browser = await chromium.launch({
   executablePath: execFileSync('which', ['chromium'], { encoding: 'utf8' }).trim(),
 });
 try {
-  await fill();
+  await writeSampleData();
   const page = await browser.newPage({ viewport: { width: 1200, height: 760 }, colorScheme: 'light' });
-  const open = (place) => page.goto(`http://${endpoints}/#/${place}`);
+  const open = (location) => page.goto(`http://${endpoints}/#/${location}`);
 
   await open('protocol');
-  await page.getByRole('button', { name: 'Put something and follow it' }).click();
+  await page.getByRole('button', { name: 'Trace a write' }).click();
   await page
-    .getByText(/Replica \d answers/)
+    .getByText(/Replica \d responds/)
     .first()
     .waitFor({ timeout: 60_000 });
-  await take(page, 'console-protocol');
+  await screenshot(page, 'console-protocol');
 
   await open('data?at=shop/&key=shop/opening-hours');
   await page.getByText('open on Sundays').first().waitFor();
-  await take(page, 'console-data');
+  await screenshot(page, 'console-data');
 
   await open('coordination');
   await page.getByText('holds it').first().waitFor();
-  await take(page, 'console-coordination');
+  await screenshot(page, 'console-coordination');
 
   await open('learn?scenario=half-accepted');
   await page.getByRole('button', { name: 'Next election' }).click();
   await page.getByText('Which value must replica 3 propose').waitFor();
-  await take(page, 'console-learn');
+  await screenshot(page, 'console-learn');
 
-  await work(CHART_MS / 2);
+  await generateLoad(CHART_MS / 2);
   cluster('kill', 'leader');
-  await work(CHART_MS / 2);
+  await generateLoad(CHART_MS / 2);
   await page.setViewportSize({ width: 1200, height: 940 });
-  await page.goto(`http://${living()}/#/cluster`);
-  await page.getByText('Works, with something to mend').waitFor({ timeout: 60_000 });
+  await page.goto(`http://${runningAddress()}/#/cluster`);
+  await page.getByText('Available, with warnings').waitFor({ timeout: 60_000 });
   await page.locator('.chart canvas').last().waitFor();
-  await take(page, 'console-cluster');
+  await screenshot(page, 'console-cluster');
 } finally {
   for (const holder of holders) holder.kill();
   await browser.close();
   cluster('down');
-  fs.rmSync(folder, { recursive: true, force: true });
+  fs.rmSync(directory, { recursive: true, force: true });
 }
 
-async function take(page, name) {
+async function screenshot(page, name) {
   const file = path.join(images, `${name}.png`);
   await page.screenshot({ path: file, animations: 'disabled' });
   const { size } = fs.statSync(file);
@@ -76,16 +76,16 @@ async function take(page, name) {
   console.log(`${path.relative(root, file)} ${size}`);
 }
 
-/** The address of a replica that runs. */
-function living() {
-  const words = [path.join(root, 'bin/kvctl'), 'cluster', '--dir', folder, 'status'];
+/** Returns the address of a running replica. */
+function runningAddress() {
+  const words = [path.join(root, 'bin/kvctl'), 'cluster', '--dir', directory, 'status'];
   const { stdout } = spawnSync(process.execPath, words, { encoding: 'utf8' });
   return /\S+(?= +running)/.exec(stdout)[0];
 }
 
-/** Gives the charts something to show: more and more requests, and then fewer. */
-async function work(ms) {
-  const url = `http://${living()}/v1/kv/shop/stock/apple`;
+/** Generates a rising and falling request rate for the charts. */
+async function generateLoad(ms) {
+  const url = `http://${runningAddress()}/v1/kv/shop/stock/apple`;
   const began = performance.now();
   while (performance.now() - began < ms) {
     const body = String(Math.round(120 + 60 * Math.sin(performance.now() / 9_000)));
@@ -94,8 +94,8 @@ async function work(ms) {
   }
 }
 
-/** Data that looks like something, with a history. */
-async function fill() {
+/** Writes realistic sample data with a history, and starts a lock holder and an election leader. */
+async function writeSampleData() {
   const at = ['-e', endpoints];
   const put = (key, value, principal, reason) =>
     kvctl(...at, 'put', key, value, '--principal', principal, '--reason', reason);

@@ -1,4 +1,4 @@
-// npm run lint: checks lint rules, format, and the types of the tests. The set-up checks the types of the
+// npm run lint: checks lint rules, format, and the types of the tests. The build checks the types of the
 // sources.
 import path from 'node:path';
 import { root, run } from './lib/run.mjs';

@@ -1,4 +1,4 @@
-// npm run pack: makes the packages that others install.
+// npm run pack: builds the installable packages.
 //
 //   dist/kvd-VERSION.tgz          the commands kvd and kvctl, the client, kvd/level, kvd/replica and kvd/test
 //   dist/kvd-client-VERSION.tgz   @kvd/client alone, which needs nothing but ws

@@ -10,7 +10,7 @@ import { root, run } from './lib/run.mjs';
 
 const stampFile = path.join(root, '.setup/stamp.json');
 const bundler = 'scripts/bundle.mjs';
-/** The native compiler takes a sixth of the processor time. `typescript` itself is there for its API. */
+/** The native compiler takes a sixth of the processor time. `typescript` is installed only for its API. */
 export const compiler = 'node_modules/typescript-native/bin/tsc';
 const installFiles = ['package.json', 'pnpm-lock.yaml', 'pnpm-workspace.yaml'];
 const buildFiles = [
@@ -36,7 +36,7 @@ export class SetupError extends Error {
 export async function setup() {
   if (process.platform === 'win32')
     throw new SetupError(
-      'kvd is not built on Windows. Run `npm run pack` in WSL 2 or Docker, and install the file that it makes (docs/INSTALL.md)',
+      'kvd cannot be built on Windows. Run `npm run pack` in WSL 2 or Docker, and install the resulting file (docs/INSTALL.md)',
     );
   if (isInstalled() && isBuilt()) return;
   await withLock(
@@ -45,26 +45,26 @@ export async function setup() {
       if (!isInstalled()) await install();
       if (!isBuilt()) await build();
     },
-    () => say('waiting for another set-up to end'),
+    () => log('waiting for another setup to finish'),
   );
 }
 
-/** As setup(). If it fails, the process says why and ends. */
+/** As setup(). On failure, it prints the reason and exits. */
 export async function setupOrExit() {
   try {
     await setup();
   } catch (error) {
     if (!(error instanceof SetupError)) throw error;
-    say(error.message);
+    log(error.message);
     process.exit(error.exitCode);
   }
 }
 
 async function install() {
-  say('installing dependencies');
+  log('installing dependencies');
   const inputs = installInputs();
   writeStamp({});
-  await must('npx', [
+  await runOrThrow('npx', [
     '--yes',
     'pnpm@12',
     'install',
@@ -75,22 +75,22 @@ async function install() {
 }
 
 async function build() {
-  say('building');
+  log('building');
   const inputs = buildInputs();
   removeOrphans();
   const tsc = [path.join(root, compiler), '-b'];
-  await must(process.execPath, tsc);
+  await runOrThrow(process.execPath, tsc);
   // tsc trusts its build info, and restores removed outputs only with --force.
-  if (missingOutputs().length > 0) await must(process.execPath, [...tsc, '--force']);
-  await must(process.execPath, [path.join(root, bundler)]);
-  writeStamp({ ...readStamp(), build: inputs, outputs: outputMarks() });
+  if (missingOutputs().length > 0) await runOrThrow(process.execPath, [...tsc, '--force']);
+  await runOrThrow(process.execPath, [path.join(root, bundler)]);
+  writeStamp({ ...readStamp(), build: inputs, outputs: outputFingerprint() });
 }
 
-async function must(command, args) {
+async function runOrThrow(command, args) {
   const { exitCode, interrupted } = await run(command, args, toStderr);
   if (exitCode === 0 && !interrupted) return;
   throw new SetupError(
-    `${path.basename(command)} ${args.join(' ')} ended with exit code ${exitCode}`,
+    `${path.basename(command)} ${args.join(' ')} failed with exit code ${exitCode}`,
     exitCode || 1,
   );
 }
@@ -103,7 +103,9 @@ function isInstalled() {
 
 function isBuilt() {
   const stamp = readStamp();
-  return stamp.outputs === outputMarks() && missingOutputs().length === 0 && stamp.build === buildInputs();
+  return (
+    stamp.outputs === outputFingerprint() && missingOutputs().length === 0 && stamp.build === buildInputs()
+  );
 }
 
 function installInputs() {
@@ -130,8 +132,8 @@ function buildInputs() {
   );
 }
 
-/** Times and sizes of tsc's build info and of the bundles. They change whenever somebody else builds. */
-function outputMarks() {
+/** Times and sizes of tsc's build info and of the bundles. They change if a build is run outside this script. */
+function outputFingerprint() {
   return [
     ...packages().map((p) => `${p}/dist/.tsbuildinfo`),
     'bin/dist/kvd.mjs',
@@ -213,7 +215,7 @@ function writeStamp(stamp) {
   fs.renameSync(`${stampFile}.new`, stampFile);
 }
 
-function say(text) {
+function log(text) {
   process.stderr.write(`setup: ${text}\n`);
 }
 

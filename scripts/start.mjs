@@ -12,7 +12,7 @@ const sameKeystrokeMs = 500;
 await setupOrExit();
 
 const main = path.join(root, 'packages/kvctl/dist/start.js');
-// Where commands are shown, they are as one types them here.
+// kvctl prints suggested commands with the name in `_`, so use the name that works in a checkout.
 const env = { ...process.env, _: 'bin/kvctl' };
 const child = spawn(process.execPath, [main, ...process.argv.slice(2)], {
   stdio: 'inherit',
@@ -20,12 +20,12 @@ const child = spawn(process.execPath, [main, ...process.argv.slice(2)], {
   env,
 });
 
-let passedOnAt = -Infinity;
+let forwardedAt = -Infinity;
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) {
   process.on(signal, () => {
     const now = performance.now();
-    if (now - passedOnAt < sameKeystrokeMs) return;
-    passedOnAt = now;
+    if (now - forwardedAt < sameKeystrokeMs) return;
+    forwardedAt = now;
     child.kill(signal);
   });
 }

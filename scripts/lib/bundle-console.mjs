@@ -1,12 +1,12 @@
-// Bundles the console for browsers into packages/console/page: one script, one style sheet and the page that names
-// them. Their names have a hash of what is in them, so that a browser may keep them. The worker knows the names.
-// The playground lies beside it, and is fetched only by who opens it.
+// Bundles the console for browsers into packages/console/page: one script, one style sheet and the HTML page that
+// references them. The file names contain a content hash, so browsers can cache them, and the service worker is given
+// the list. The playground is bundled into the same directory, and is fetched only when it is opened.
 import fs from 'node:fs';
 import path from 'node:path';
 import { build } from 'esbuild';
 import { root } from './run.mjs';
 
-export const pageFolder = path.join(root, 'packages/console/page');
+export const pageDirectory = path.join(root, 'packages/console/page');
 
 const COMMON = {
   absWorkingDir: root,
@@ -20,11 +20,11 @@ const COMMON = {
 
 export async function bundleConsole() {
   const source = path.join(root, 'packages/console');
-  fs.rmSync(pageFolder, { recursive: true, force: true });
-  fs.cpSync(path.join(source, 'src/page/icon.svg'), path.join(pageFolder, 'icon.svg'));
+  fs.rmSync(pageDirectory, { recursive: true, force: true });
+  fs.cpSync(path.join(source, 'src/page/icon.svg'), path.join(pageDirectory, 'icon.svg'));
   const names = await bundlePage(source, 'index.html', {
     entryPoints: { console: 'dist/main.js', style: 'src/page/style.css' },
-    // What is imported when it is needed, such as the lessons, becomes a file of its own.
+    // Dynamic imports, such as the lessons, become separate chunks.
     splitting: true,
     chunkNames: '[name]-[hash]',
     format: 'esm',
@@ -32,19 +32,19 @@ export async function bundleConsole() {
   await build({
     ...COMMON,
     entryPoints: [path.join(source, 'dist/service-worker/worker.js')],
-    outfile: path.join(pageFolder, 'worker.js'),
+    outfile: path.join(pageDirectory, 'worker.js'),
     define: { FILES: JSON.stringify(['icon.svg', ...names]) },
   });
   await bundlePlayground();
 }
 
-/** Its script is no module, so that the page also opens as a file. */
+/** Bundles the playground. It is loaded as a classic script, so that the page also works from a file: URL. */
 function bundlePlayground() {
   const source = path.join(root, 'packages/playground');
   const nodeShims = path.join(source, 'dist/node-shims.js');
   const { version } = JSON.parse(fs.readFileSync(path.join(root, 'package.json'), 'utf8'));
   const setup = (bundler) => {
-    // The store also has code for real disks. It is left out as unused, with what it imports of Node.js.
+    // The storage code for real disks is unused here, so tree shaking removes it with its Node.js imports.
     bundler.onResolve({ filter: /^(node:|(classic-)?level$)/ }, ({ path: name }) =>
       /^node:(buffer|crypto|zlib|util\/types)$/.test(name)
         ? { path: nodeShims }
@@ -53,7 +53,7 @@ function bundlePlayground() {
   };
   return bundlePage(source, 'playground.html', {
     entryPoints: ['dist/main.js', 'src/page/playground.css'].map((file) => ({ in: file, out: 'playground' })),
-    // Made as a module, since unused files have top-level await. No import is left in it.
+    // Built as ESM because some unused files have top-level await. The output contains no imports.
     format: 'esm',
     inject: [nodeShims],
     define: { VERSION: JSON.stringify(version) },
@@ -61,13 +61,18 @@ function bundlePlayground() {
   });
 }
 
-/** Writes the files of a page, and the page that names them. Returns their names. */
+/** Writes the assets of a page and the HTML that references them. Returns the file names of the assets. */
 async function bundlePage(source, pageName, options) {
-  const settings = { absWorkingDir: source, entryNames: '[name]-[hash]', outdir: pageFolder, metafile: true };
+  const settings = {
+    absWorkingDir: source,
+    entryNames: '[name]-[hash]',
+    outdir: pageDirectory,
+    metafile: true,
+  };
   const { metafile } = await build({ ...COMMON, ...settings, ...options });
   const names = Object.keys(metafile.outputs).map((file) => path.basename(file));
   let page = fs.readFileSync(path.join(source, 'src/page/index.html'), 'utf8');
   for (const name of names) page = page.replace(name.replace(/-\w+\./, '.'), name);
-  fs.writeFileSync(path.join(pageFolder, pageName), page);
+  fs.writeFileSync(path.join(pageDirectory, pageName), page);
   return names;
 }

@@ -8,11 +8,10 @@ import { root } from './run.mjs';
 
 /**
  * @param programs files that are started as programs, by the name of their bundle
- * @param home the folder whose bin/dist gets the bundles
+ * @param home the directory under which bin/dist is written
  */
 export async function bundlePrograms({ programs, home = root, external = [] }) {
   const outdir = path.join(home, 'bin/dist');
-  const placesOf = { programs, outdir: path.join(root, 'bin/dist') };
   const { metafile } = await build({
     absWorkingDir: root,
     metafile: true,
@@ -26,12 +25,12 @@ export async function bundlePrograms({ programs, home = root, external = [] }) {
     target: 'node20',
     // Optional dependencies of ws.
     external: ['bufferutil', 'utf-8-validate', ...external],
-    plugins: [places(placesOf)],
+    plugins: [originalPathsPlugin({ programs, outdir: path.join(root, 'bin/dist') })],
     banner: {
-      js: `import { createRequire as requireOfPlace } from 'node:module';
-import { fileURLToPath as pathOfPlace } from 'node:url';
-const require = requireOfPlace(import.meta.url);
-const fileBeside = (place) => new URL(place, import.meta.url);`,
+      js: `import { createRequire as createBundleRequire } from 'node:module';
+import { fileURLToPath as bundleUrlToPath } from 'node:url';
+const require = createBundleRequire(import.meta.url);
+const urlRelativeToBundle = (location) => new URL(location, import.meta.url);`,
     },
     logLevel: 'warning',
   });
@@ -40,17 +39,17 @@ const fileBeside = (place) => new URL(place, import.meta.url);`,
 }
 
 /**
- * Keeps `import.meta.url` and `__dirname` of each module pointing to its original place, so that it finds its
+ * Keeps `import.meta.url` and `__dirname` of each module pointing to its original location, so that it finds its
  * files and native add-ons. Paths of programs are replaced by those of their bundles.
  */
-export function places({ programs, outdir }) {
-  const programFile = (place) => {
-    const found = Object.entries(programs).find(([, file]) => path.join(root, file) === place);
+export function originalPathsPlugin({ programs, outdir }) {
+  const programFile = (location) => {
+    const found = Object.entries(programs).find(([, file]) => path.join(root, file) === location);
     return found === undefined ? undefined : path.join(outdir, `${found[0]}.mjs`);
   };
-  const from = (place) => `fileBeside(${JSON.stringify(path.relative(outdir, place))})`;
+  const from = (location) => `urlRelativeToBundle(${JSON.stringify(path.relative(outdir, location))})`;
   return {
-    name: 'places',
+    name: 'original-paths',
     setup({ onLoad }) {
       onLoad({ filter: /\.[cm]?js$/ }, async ({ path: file }) => {
         const text = await readFile(file, 'utf8');
@@ -58,12 +57,12 @@ export function places({ programs, outdir }) {
         if (!isModule && !text.includes('__dirname')) return undefined;
         const contents = isModule
           ? text
-              .replace(/new URL\('([^']+)', import\.meta\.url\)/g, (_, beside) => {
-                const place = path.resolve(path.dirname(file), beside);
-                return from(programFile(place) ?? place);
+              .replace(/new URL\('([^']+)', import\.meta\.url\)/g, (_, relativePath) => {
+                const location = path.resolve(path.dirname(file), relativePath);
+                return from(programFile(location) ?? location);
               })
               .replaceAll('import.meta.url', `${from(file)}.href`)
-          : text.replace(/\b__dirname\b/g, `pathOfPlace(${from(path.dirname(file))})`);
+          : text.replace(/\b__dirname\b/g, `bundleUrlToPath(${from(path.dirname(file))})`);
         return { contents, loader: 'js' };
       });
     },

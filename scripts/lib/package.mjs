@@ -1,15 +1,15 @@
-// Makes the contents of the packages that others install, from a built checkout.
+// Stages the contents of the published packages from a built checkout.
 //
-// Our own packages are joined into a few files, and so are small dependencies. Those with native code, and those
-// whose classes a program may have in its hands, stay dependencies.
+// The workspace packages and small dependencies are bundled into a few files. Dependencies with native code, and those
+// whose classes are exposed to applications, stay external.
 import fs from 'node:fs';
 import { createRequire } from 'node:module';
 import path from 'node:path';
 import { build } from 'esbuild';
 import { rollup } from 'rollup';
 import { dts } from 'rollup-plugin-dts';
-import { pageFolder } from './bundle-console.mjs';
-import { bundlePrograms, places } from './bundle-programs.mjs';
+import { pageDirectory } from './bundle-console.mjs';
+import { bundlePrograms, originalPathsPlugin } from './bundle-programs.mjs';
 import { markInternalMembers } from './internal-members.mjs';
 import { root } from './run.mjs';
 import { writeVersion } from './version.mjs';
@@ -29,7 +29,7 @@ const PROGRAMS = {
   'lock-holder': 'packages/drills/dist/subprocess/lock-holder.js',
   'shifted-clock': 'packages/drills/dist/subprocess/shifted-clock.js',
 };
-/** Packages that `lib/core.cjs` holds for all others, so that each class is there once. */
+/** Packages that `lib/core.cjs` contains for all entry points, so that each class exists only once. */
 const CORE = ['client', 'protocol', 'socket'];
 
 const EXAMPLES = 'packages/client/examples';
@@ -40,13 +40,13 @@ const { version, license, engines } = readJson('package.json');
 export async function stageAll(home) {
   fs.rmSync(home, { recursive: true, force: true });
   fs.mkdirSync(path.join(home, 'bin/dist'), { recursive: true });
-  // An import of ws takes a tenth of the time of a start, so the programs have their own.
+  // Importing ws takes a tenth of the startup time, so the programs bundle their own copy.
   await bundlePrograms({ programs: PROGRAMS, home, external: DEPENDENCIES.filter((name) => name !== 'ws') });
-  refuseMissing(path.join(home, 'bin/dist'));
+  assertProgramsBundled(path.join(home, 'bin/dist'));
   writeVersion(home);
   for (const name of ['kvd', 'kvctl', 'kvd-embedded']) write(home, `bin/${name}`, launcher(name), 0o755);
   copy(home, 'bin/memory.cjs', 'data/sample.jsonl', 'LICENSE');
-  fs.cpSync(pageFolder, path.join(home, path.relative(root, pageFolder)), { recursive: true });
+  fs.cpSync(pageDirectory, path.join(home, path.relative(root, pageDirectory)), { recursive: true });
   fs.cpSync(path.join(root, 'docs'), path.join(home, 'docs'), { recursive: true });
   for (const file of fs.readdirSync(path.join(root, EXAMPLES)).map((name) => `${EXAMPLES}/${name}`))
     write(home, file, read(file).replaceAll('@kvd/client', 'kvd').replaceAll('@kvd/embed', 'kvd/replica'));
@@ -73,13 +73,17 @@ export async function stageAll(home) {
 }
 
 /** Programs that a bundle starts must be in PROGRAMS. @throws Error when one is not */
-function refuseMissing(folder) {
-  for (const file of fs.readdirSync(folder))
-    for (const [, place] of fs
-      .readFileSync(path.join(folder, file), 'utf8')
-      .matchAll(/fileBeside\("(.*?)"\)/g))
-      if (place.endsWith('js') && !place.includes('node_modules') && !fs.existsSync(path.join(folder, place)))
-        throw new Error(`${file} starts ${place}, which is not in the package: add it to PROGRAMS`);
+function assertProgramsBundled(directory) {
+  for (const file of fs.readdirSync(directory))
+    for (const [, location] of fs
+      .readFileSync(path.join(directory, file), 'utf8')
+      .matchAll(/urlRelativeToBundle\("(.*?)"\)/g))
+      if (
+        location.endsWith('js') &&
+        !location.includes('node_modules') &&
+        !fs.existsSync(path.join(directory, location))
+      )
+        throw new Error(`${file} starts ${location}, which is not in the package: add it to PROGRAMS`);
 }
 
 /** @kvd/client alone. */
@@ -99,14 +103,19 @@ export async function stageClient(home) {
   write(home, 'package.json', json({ version, license, engines, ...manifest }));
 }
 
-/** Joins our packages into CommonJS files, with a module beside each that exports the same objects. */
+/** Bundles the workspace packages as CommonJS, each with an ES module wrapper that exports the same objects. */
 async function library(home, entries) {
   const lib = path.join(home, 'lib');
-  await join(`${CORE.map((name) => `export * as ${name} from '@kvd/${name}';`).join('\n')}`, lib, 'core', []);
+  await bundleCommonJs(
+    `${CORE.map((name) => `export * as ${name} from '@kvd/${name}';`).join('\n')}`,
+    lib,
+    'core',
+    [],
+  );
   for (const [name, source] of Object.entries(entries)) {
     if (CORE.includes(source))
       write(lib, `${name}.cjs`, `module.exports = require('./core.cjs').${source};\n`);
-    else await join(`export * from '@kvd/${source}';`, lib, name, [coreBeside]);
+    else await bundleCommonJs(`export * from '@kvd/${source}';`, lib, name, [sharedCorePlugin]);
   }
   write(lib, 'package.json', json({ type: 'commonjs' }));
   for (const [name, source] of Object.entries(entries)) {
@@ -120,9 +129,9 @@ async function library(home, entries) {
   await declarations(lib, entries);
 }
 
-/** Takes the packages of CORE from the file beside. */
-const coreBeside = {
-  name: 'core-beside',
+/** An esbuild plugin that resolves the packages in CORE to the adjacent core.cjs. */
+const sharedCorePlugin = {
+  name: 'shared-core',
   setup({ onResolve, onLoad }) {
     onResolve({ filter: new RegExp(`^@kvd/(${CORE.join('|')})$`) }, ({ path: name }) => ({
       path: name,
@@ -135,7 +144,7 @@ const coreBeside = {
   },
 };
 
-async function join(contents, lib, name, plugins) {
+async function bundleCommonJs(contents, lib, name, plugins) {
   await build({
     stdin: { contents, resolveDir: root },
     absWorkingDir: root,
@@ -145,16 +154,16 @@ async function join(contents, lib, name, plugins) {
     platform: 'node',
     target: 'node20',
     external: [...DEPENDENCIES, 'bufferutil', 'utf-8-validate'],
-    plugins: [...plugins, places({ programs: {}, outdir: path.join(root, 'lib') })],
+    plugins: [...plugins, originalPathsPlugin({ programs: {}, outdir: path.join(root, 'lib') })],
     banner: {
-      js: `const { fileURLToPath: pathOfPlace, pathToFileURL: urlOfPlace } = require('node:url');
-const fileBeside = (place) => new URL(place, urlOfPlace(__filename));`,
+      js: `const { fileURLToPath: bundleUrlToPath, pathToFileURL: bundlePathToUrl } = require('node:url');
+const urlRelativeToBundle = (location) => new URL(location, bundlePathToUrl(__filename));`,
     },
     logLevel: 'warning',
   });
 }
 
-/** Joins the types, once for import and once for require. */
+/** Bundles the type declarations, once for import and once for require. */
 async function declarations(lib, entries) {
   const input = Object.fromEntries(
     Object.entries(entries).map(([name, source]) => [
@@ -163,7 +172,7 @@ async function declarations(lib, entries) {
     ]),
   );
   const external = (id) => id.startsWith('node:') || DEPENDENCIES.includes(id);
-  const bundle = await rollup({ input, external, plugins: [ownTypes, dts()] });
+  const bundle = await rollup({ input, external, plugins: [workspaceTypesPlugin, dts()] });
   for (const [types, code] of [
     ['d.mts', 'mjs'],
     ['d.cts', 'cjs'],
@@ -171,7 +180,7 @@ async function declarations(lib, entries) {
     const { output } = await bundle.generate({
       entryFileNames: '[name].js',
       chunkFileNames: 'shared.js',
-      // In one file, types may refer to each other in circles.
+      // A single shared chunk, because the types have circular references.
       manualChunks: (id) => (Object.values(input).includes(id) ? undefined : 'shared'),
     });
     for (const { fileName, code: text } of output)
@@ -184,9 +193,9 @@ async function declarations(lib, entries) {
   await bundle.close();
 }
 
-/** Finds the types of our packages, which are not installed as such. */
-const ownTypes = {
-  name: 'own-types',
+/** A Rollup plugin that resolves the declarations of the workspace packages, which are not in node_modules. */
+const workspaceTypesPlugin = {
+  name: 'workspace-types',
   resolveId: (id) => {
     const [, name] = /^@kvd\/(\w+)$/.exec(id) ?? [];
     return name === undefined ? null : path.join(root, 'packages', name, 'dist/index.d.ts');
@@ -194,11 +203,11 @@ const ownTypes = {
 };
 
 function entry(name, file) {
-  const of = (types, code) => ({ types: `./lib/${file}.${types}`, default: `./lib/${file}.${code}` });
-  return { [name]: { import: of('d.mts', 'mjs'), require: of('d.cts', 'cjs') } };
+  const condition = (types, code) => ({ types: `./lib/${file}.${types}`, default: `./lib/${file}.${code}` });
+  return { [name]: { import: condition('d.mts', 'mjs'), require: condition('d.cts', 'cjs') } };
 }
 
-/** The versions that the workspace asks for, itself or through `level`. */
+/** The version ranges that the workspace requires, directly or through `level`. */
 function versionsOf(names) {
   const manifests = fs
     .readdirSync(path.join(root, 'packages'))

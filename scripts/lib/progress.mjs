@@ -1,4 +1,4 @@
-// Says how far a run of tests is: in a terminal on its last line, else before the name of each file.
+// Reports the progress of a test run: as a status line on a terminal, otherwise as a counter after each file's result.
 import { stdout } from 'node:process';
 
 export class Progress {

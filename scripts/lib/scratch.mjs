@@ -1,10 +1,11 @@
-// A temporary folder for one test file: it holds all that the file and its processes leave behind, and goes with it.
+// A temporary directory for one test file. It holds everything that the file and its processes leave behind, and is
+// removed when the file has finished.
 import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { root } from './run.mjs';
 
-/** Where tap makes the folders of `t.testdir()`. Their names begin with the path of the test file. */
+/** Where tap creates the directories of `t.testdir()`. Their names begin with the path of the test file. */
 const FIXTURES = path.join(root, '.tap/fixtures');
 
 export class Scratch {
@@ -16,24 +17,24 @@ export class Scratch {
     this.fixtureName = file.replace(/[^\w.-]+/g, '-');
   }
 
-  /** Ends what still runs with this folder as its TMPDIR. Then removes the folder, and those that tap made for the file. */
+  /** Kills the processes that still use this directory as TMPDIR, then removes it and the file's tap fixtures. */
   remove() {
     for (const pid of processesIn(this.directory)) {
       try {
         process.kill(pid, 'SIGKILL');
       } catch {
-        // It has ended.
+        // The process has already exited.
       }
     }
     const fixtures = (fs.existsSync(FIXTURES) ? fs.readdirSync(FIXTURES) : [])
       .filter((name) => name.startsWith(this.fixtureName))
       .map((name) => path.join(FIXTURES, name));
-    for (const folder of [this.directory, ...fixtures])
-      fs.rmSync(folder, { recursive: true, force: true, maxRetries: 10, retryDelay: 100 });
+    for (const directory of [this.directory, ...fixtures])
+      fs.rmSync(directory, { recursive: true, force: true, maxRetries: 10, retryDelay: 100 });
   }
 }
 
-/** Processes whose TMPDIR is the folder or lies in it. Only Linux tells. */
+/** Returns the processes whose TMPDIR is this directory or below it. Works only on Linux. */
 function processesIn(directory) {
   if (!fs.existsSync('/proc/self/environ')) return [];
   const ids = fs.readdirSync('/proc').filter((name) => /^\d+$/.test(name));
@@ -42,7 +43,7 @@ function processesIn(directory) {
       const variables = fs.readFileSync(`/proc/${pid}/environ`, 'utf8').split('\0');
       return variables.some((variable) => variable.startsWith(`TMPDIR=${directory}`));
     } catch {
-      // Ended meanwhile, or somebody else's.
+      // The process has exited, or belongs to another user.
       return false;
     }
   });

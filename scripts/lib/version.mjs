@@ -1,10 +1,10 @@
-// Names a build: the version of package.json, and the commit that it was made from.
+// Identifies a build by the version in package.json and the commit that it was built from.
 import { execFileSync } from 'node:child_process';
 import fs from 'node:fs';
 import path from 'node:path';
 import { root } from './run.mjs';
 
-/** Writes the file that `--version`, /v1/status and the metrics read. `home` stands for the root. */
+/** Writes the file that `--version`, /v1/status and the metrics read. `home` is the package root. */
 export function writeVersion(home = root) {
   fs.writeFileSync(path.join(home, 'bin/dist/version'), `${versionOfBuild()}\n`);
 }
@@ -17,7 +17,7 @@ function versionOfBuild() {
   return commit === '' ? version : `${version}+${commit}`;
 }
 
-/** Empty outside of a repository, and in that of another project. */
+/** Returns an empty string outside a repository, or inside the repository of another project. */
 function commitOfRepository() {
   if (!fs.existsSync(path.join(root, '.git'))) return '';
   try {

@@ -15,18 +15,18 @@ test('the text output of a drill reports what it did and what it found', async (
   t.equal(code, 0, stdout);
   t.match(stdout, /^crash-two-of-five: PASSED {2}5 replicas, 4 clients, seed 5, [\d.]+ s of load$/m);
   t.match(stdout, /operations +[\d,]+ tried: [\d,]+ acknowledged, [\d,]+ refused, [\d,]+ unknown/);
-  t.match(stdout, /longest break +\d+ ms without a success of anybody, at \+[\d.]+ s/);
+  t.match(stdout, /longest gap +\d+ ms without a successful operation, at \+[\d.]+ s/);
   t.match(stdout, /injected +\+[\d.]+ s {2}kill -9 of replicas \d and \d/);
   t.match(stdout, /linearizable +yes, \d+ keys/);
   t.match(stdout, /exactly once +lost 0, repeated 0, revisions in order/);
   t.match(
     stdout,
-    /bank +2,000 on 20 accounts: [\d,]+ transfers, [\d,]+ in conflict.*; added up after each, and in \d/,
+    /bank +2,000 on 20 accounts: [\d,]+ transfers, [\d,]+ in conflict.*; total checked after each, and in \d/,
   );
   t.match(stdout, /counter +counted to [\d,]+: [\d,]+ acknowledged/);
   t.match(
     stdout,
-    /watchers +all 6 saw the [\d,]+ revisions of the history, in order, once; went on \d+ times/,
+    /watchers +all 6 saw the [\d,]+ revisions of the history, in order, once; resumed \d+ times/,
   );
   t.match(stdout, /all replicas hold the same: [0-9a-f]{16}/);
   t.match(

@@ -39,7 +39,7 @@ test('crash-all detects lost writes if kvd responds before it syncs', async (t) 
   );
   t.ok(line.lost > 0, `${line.lost} acknowledged writes are lost`);
   t.ok(line.revisionsWrong > 0, 'their revisions were given to other writes');
-  t.ok(page.includes('What else is wrong'), 'the report shows what is wrong');
+  t.ok(page.includes('Other violations'), 'the report shows what is wrong');
 });
 
 test('partition-leader detects stale reads if kvd serves reads without contacting a quorum', async (t) => {
@@ -95,7 +95,7 @@ test('watcher-moves detects missed events if a watch skips those between two con
   t.equal(line.watchers.ok, false);
   t.ok(line.findings.every((text) => /^watchers: .* it saw revision \d+ and missed \w+ /.test(text)));
   t.same([line.bank.ok, line.counter.ok], [true, true], 'nothing else is wrong');
-  t.ok(page.includes('WRONG: not all of them saw what the history says'), 'the report says so');
+  t.ok(page.includes('WRONG: not all watchers saw the events of the history'), 'the report says so');
 });
 
 test("clock-jump detects leases that expire early if cluster time follows the leader's wall clock", async (t) => {

@@ -38,8 +38,8 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     t.match(await asTyped(page, / get /), { stdout: '{"price":2}\n' });
     await page.getByRole('button', { name: 'Edit' }).click();
     await page.getByLabel('Value').fill('{"price":4}');
-    await page.getByLabel('Why?').fill('sale');
-    await page.getByRole('button', { name: 'See the difference' }).click();
+    await page.getByLabel('Reason').fill('sale');
+    await page.getByRole('button', { name: 'Review changes' }).click();
     await page.getByText('+   "price": 4').first().waitFor();
     await page.getByRole('button', { name: 'Save' }).click();
     await page.getByText('sale', { exact: true }).waitFor();
@@ -47,11 +47,14 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
 
     await page.getByRole('button', { name: 'Edit' }).click();
     await page.getByLabel('Value').fill('{"price":5}');
-    await page.getByRole('button', { name: 'See the difference' }).click();
+    await page.getByRole('button', { name: 'Review changes' }).click();
     await kv.put('shop/prices/apple', '{"price":6}');
-    await page.getByRole('alert').getByText('Somebody else changed the key meanwhile').waitFor();
+    await page
+      .getByRole('alert')
+      .getByText('Another client changed the key while you were editing')
+      .waitFor();
     t.ok(await page.getByRole('button', { name: 'Save' }).isDisabled(), 'nobody undoes what he has not seen');
-    await page.getByRole('button', { name: 'Compare with what is there now' }).click();
+    await page.getByRole('button', { name: 'Compare with the current value' }).click();
     await page.getByText('-   "price": 6').waitFor();
     await page.getByRole('button', { name: 'Save' }).click();
     await page.getByRole('button', { name: 'Edit' }).waitFor();
@@ -59,8 +62,8 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
 
     await kv.delete({ prefix: 'shop/prices/' });
     await page.goto(`http://127.0.0.1:${port}/#/data?at=shop/&show=history`);
-    await page.getByRole('button', { name: 'Put back as before this' }).first().click();
-    await page.getByRole('button', { name: 'Put back', exact: true }).click();
+    await page.getByRole('button', { name: 'Restore to before this change' }).first().click();
+    await page.getByRole('button', { name: 'Restore', exact: true }).click();
     await page.getByText('Done: 2 keys put').waitFor();
     t.equal((await kv.get('shop/prices/apple'))?.text(), '{"price":5}', 'a deleted folder is back');
 
@@ -73,10 +76,10 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     }
     await kv.delete({ prefix: 'stock/' });
     await page.goto(`http://127.0.0.1:${port}/#/data?at=stock/`);
-    await page.getByRole('link', { name: 'What was here before' }).click();
-    await page.getByRole('button', { name: 'Put back as before this' }).first().click();
-    await page.getByText('too much for one transaction').waitFor();
-    await page.getByRole('button', { name: 'Put back', exact: true }).click();
+    await page.getByRole('link', { name: 'View the history and restore keys' }).click();
+    await page.getByRole('button', { name: 'Restore to before this change' }).first().click();
+    await page.getByText('too large for one transaction').waitFor();
+    await page.getByRole('button', { name: 'Restore', exact: true }).click();
     await page.getByText('Done: 1,200 keys put').waitFor();
     await kv.close();
     await page.close();
@@ -91,18 +94,18 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
       await kv.put('big/notes', 'a\nb\nc\nd\ne\n');
       const page = await openConsole(browser, port, '#/data?at=big/');
       await page.getByRole('link', { name: /rows.*json, \d+ KiB/ }).waitFor();
-      await page.getByLabel('Show the keys that begin with').fill('ro');
+      await page.getByLabel('Filter keys by prefix').fill('ro');
       await page.getByRole('link', { name: 'notes' }).waitFor({ state: 'detached' });
       await page.getByRole('link', { name: /^rows/ }).click();
       await page.getByRole('button', { name: 'Edit' }).click();
-      await page.getByLabel('Go to the part with').fill('"row 20000"');
+      await page.getByLabel('Find the part containing').fill('"row 20000"');
       const field = page.getByLabel('Value', { exact: true });
       await page.waitForFunction(`document.querySelector('textarea').value.includes('"row 20000"')`);
       const at = (await field.inputValue()).indexOf('row 20000');
       await field.focus();
       await page.evaluate(`document.querySelector('textarea').setSelectionRange(${at}, ${at + 9})`);
       await page.keyboard.insertText('changed');
-      await page.getByRole('button', { name: 'See the difference' }).click();
+      await page.getByRole('button', { name: 'Review changes' }).click();
       await page.getByText(/^\+ +"name": "changed"/).waitFor();
       await page.getByRole('button', { name: 'Save', exact: true }).click();
       await page.getByRole('button', { name: 'Edit' }).waitFor();
@@ -158,7 +161,7 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     const page = await openConsole(browser, port, '#/data');
     await page.getByLabel('Token').fill('kvd_wrong');
     await page.getByRole('button', { name: 'Log in' }).click();
-    await page.getByText('not valid').waitFor();
+    await page.getByText('invalid or has expired').waitFor();
     await page.getByLabel('Token').fill(String(jsonLines(made)[0]?.['token']));
     await page.getByRole('button', { name: 'Log in' }).click();
     await page.getByRole('link', { name: 'apple' }).click();
@@ -170,11 +173,11 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
       'Learn',
     ]);
     for (const [place, told] of [
-      ['data?at=shop/', 'Your token shows only a part of this folder'],
-      ['data?at=stock/', 'no right to read stock/'],
-      ['data?at=shop/prices/&key=other', 'no right to read other'],
-      ['protocol', 'This view needs the token of an admin'],
-      ['cluster', 'Your token shows the replica'],
+      ['data?at=shop/', 'Your token can read only part of this folder'],
+      ['data?at=stock/', 'no permission to read stock/'],
+      ['data?at=shop/prices/&key=other', 'no permission to read other'],
+      ['protocol', 'This view requires an admin token'],
+      ['cluster', 'Your token shows details only for the replica'],
     ]) {
       await page.goto(`http://127.0.0.1:${port}/#/${place}`);
       await page.getByText(told ?? '').waitFor();
@@ -189,8 +192,8 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     await page.goto(`http://127.0.0.1:${port}/#/data`);
     await page.getByLabel('Token').fill(String(jsonLines(part)[0]?.['token']));
     await page.getByRole('button', { name: 'Log in' }).click();
-    await page.getByRole('link', { name: 'keys from shop/b to before shop/q' }).click();
-    await page.getByText('Your token shows only a part of this folder').waitFor();
+    await page.getByRole('link', { name: 'keys from shop/b to shop/q (exclusive)' }).click();
+    await page.getByText('Your token can read only part of this folder').waitFor();
     await page.getByRole('link', { name: 'prices/' }).click();
     await page.getByRole('link', { name: 'apple' }).click();
     await page.getByText('"price"').first().waitFor();
@@ -199,7 +202,7 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     t.same(await page.locator('.rows a').allInnerTexts(), ['shop/', 'stock/'], 'only what it may see');
 
     t.equal((await cluster('pause', '1')).code, 0);
-    await page.getByText('The page goes on with replica').waitFor();
+    await page.getByText('The page failed over to replica').waitFor();
     await page.getByRole('link', { name: 'Data' }).click();
     await page.getByRole('link', { name: 'keys from shop/b' }).click();
     await page.getByRole('link', { name: 'prices/' }).waitFor();

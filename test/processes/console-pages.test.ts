@@ -20,7 +20,7 @@ const FAULTS = (
 const WIDTHS = [375, 1024, 1440];
 /** Each page, with a text that appears once it has loaded. */
 const PLACES: readonly (readonly [place: string, text: string])[] = [
-  ['cluster', 'All is well'],
+  ['cluster', 'Healthy'],
   ['protocol', 'How the replicas agree'],
   ['data?at=shop/', 'apple'],
   ['data?at=shop/&key=shop/apple', 'inflation'],
@@ -81,7 +81,7 @@ t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) =>
     await page.getByRole('link', { name: 'fruit/' }).focus();
     await page.keyboard.press('Enter');
     await page.locator('.rows a:focus', { hasText: 'pear' }).waitFor();
-    await page.getByLabel('Show the keys that begin with').fill('shop/apple');
+    await page.getByLabel('Filter keys by prefix').fill('shop/apple');
     await page.keyboard.press('Enter');
     await page.getByText('"colour"').first().waitFor();
   });
@@ -93,13 +93,13 @@ t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) =>
       const value = page.getByLabel('Value');
       t.equal(await value.inputValue(), '{\n  "colour": "green",\n  "price": 1\n}', 'as it is shown');
       await value.fill('{\n  "colour": "green",\n  "price": 2,\n}');
-      await page.getByRole('button', { name: 'See the difference' }).click();
-      await page.getByRole('alert').getByText('This was JSON, and is none now').waitFor();
+      await page.getByRole('button', { name: 'Review changes' }).click();
+      await page.getByRole('alert').getByText('The value is no longer valid JSON').waitFor();
       t.same(await faultsOf(page), [], 'the form');
-      await page.getByRole('button', { name: 'Change more' }).click();
+      await page.getByRole('button', { name: 'Keep editing' }).click();
 
       await page.getByRole('link', { name: 'Cluster' }).click();
-      await page.getByText('All is well').waitFor();
+      await page.getByRole('heading', { name: 'Healthy' }).waitFor();
       const asked = page.waitForEvent('dialog');
       const reloading = page.reload().catch(() => undefined);
       const dialog = await asked;
@@ -107,12 +107,12 @@ t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) =>
       await dialog.dismiss();
       await reloading;
       await page.evaluate(`location.hash = '#/data?at=shop/&key=shop/apple'`);
-      await page.getByText('This is your text from before').waitFor();
+      await page.getByText('Your unsaved draft has been restored').waitFor();
       t.match(await value.inputValue(), /"price": 2,/, 'it is still there');
 
       await value.fill('{\n  "colour": "green",\n  "price": 2\n}');
       await page.getByLabel('Your name').fill('Åsa');
-      await page.getByRole('button', { name: 'See the difference' }).dblclick();
+      await page.getByRole('button', { name: 'Review changes' }).dblclick();
       await page.getByText('+   "price": 2').first().waitFor();
       await page.getByRole('button', { name: 'Save', exact: true }).click();
       await page.getByText('Åsa', { exact: true }).waitFor();
@@ -130,15 +130,17 @@ t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) =>
     await page.setViewportSize({ width: 375, height: 800 });
     t.equal(await page.evaluate('document.documentElement.scrollWidth'), 375, 'on a narrow screen');
     await page.setViewportSize({ width: 1024, height: 800 });
-    await page.getByLabel('A file can take its place').setInputFiles({ name: 'logo', mimeType: '', buffer });
-    await page.getByRole('button', { name: 'See the difference' }).click();
+    await page
+      .getByLabel('Upload a file to replace it')
+      .setInputFiles({ name: 'logo', mimeType: '', buffer });
+    await page.getByRole('button', { name: 'Review changes' }).click();
     await page.getByText('2 B before, 3 B after').waitFor();
     await page.getByRole('button', { name: 'Save', exact: true }).click();
     await page.getByText('written 2 times').waitFor();
     t.same((await kv.get('files/logo'))?.value, new Uint8Array(buffer));
     await page.getByRole('button', { name: 'Edit' }).click();
     await page.getByRole('button', { name: 'Delete the key' }).click();
-    await page.getByText('There is no such key now').waitFor();
+    await page.getByText('This key does not exist').waitFor();
   });
 
   await t.test('past activity can be reviewed with charts, search and history filters', async (t) => {
@@ -147,7 +149,7 @@ t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) =>
     await hour.getByRole('progressbar', { name: 'Disk of replica 1' }).waitFor();
     await hour.getByText('Replica 1 started.').waitFor();
     await hour
-      .getByRole('figure', { name: 'Requests a second' })
+      .getByRole('figure', { name: 'Requests per second' })
       .locator('canvas')
       .waitFor({ state: 'attached' });
     t.same(await faultsOf(page), [], 'the charts');
@@ -166,13 +168,13 @@ t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) =>
     await page.evaluate(`location.hash = '#/data?at=shop/&show=history'`);
     const changes = page.getByRole('article').locator('.revisions > li');
     await changes.nth(2).waitFor();
-    await page.getByText('Show only some').click();
-    await page.getByLabel('By').fill('åsa');
-    await page.getByLabel('What').selectOption('changed');
+    await page.getByText('Filter', { exact: true }).click();
+    await page.getByLabel('Author').fill('åsa');
+    await page.getByLabel('Action').selectOption('changed');
     await until(async () => (await changes.count()) === 1, 'the filter');
     t.match(await changes.innerText(), /Åsa/);
     await page.getByLabel('Until').fill('2020-01-01T00:00');
-    await page.getByText('No change like that was found').waitFor();
+    await page.getByText('No changes match the filter').waitFor();
   });
   t.same(complaints, [], 'no error in the console of the browser');
 });

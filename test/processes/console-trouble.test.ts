@@ -24,21 +24,25 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     const elections = page.getByRole('button', { name: /^election ballot/ });
     await page.getByRole('columnheader', { name: /^\d+/ }).first().waitFor();
     const before = await elections.count();
-    await page.getByText('Break something, and watch').click();
+    await page.getByText('Inject faults').click();
     const victim = page.getByRole('group', { name: `Replica ${leader}` });
     await victim.getByRole('button', { name: `Kill replica ${leader}` }).click();
-    await page.getByRole('status').getByText(`The page goes on with replica`).waitFor();
-    await page.getByRole('button', { name: 'Put something and follow it' }).click();
-    await page.getByText(/Replica \d leads\. It gives the change slot/).waitFor();
+    await page.getByRole('status').getByText(`The page failed over to replica`).waitFor();
+    await page.getByRole('button', { name: 'Trace a write' }).click();
+    await page.getByText(/Replica \d is the leader\. It proposes the change in slot/).waitFor();
     t.ok((await elections.count()) > before, 'the election is shown');
     await elections.last().click();
-    await page.getByText(/Replica \d stood for election because/).waitFor();
-    await page.getByText(/It leads since/).waitFor();
-    const announced = page.getByRole('status').getByText(/^Replica \d leads\.$/);
-    t.not(await announced.innerText(), `Replica ${leader} leads.`, 'who cannot see the board hears of it');
-    await victim.getByRole('button', { name: 'Start again' }).click();
+    await page.getByText(/Replica \d campaigned because/).waitFor();
+    await page.getByText(/It has been the leader since/).waitFor();
+    const announced = page.getByRole('status').getByText(/^Replica \d is the leader\.$/);
+    t.not(
+      await announced.innerText(),
+      `Replica ${leader} is the leader.`,
+      'who cannot see the board hears of it',
+    );
+    await victim.getByRole('button', { name: 'Restart' }).click();
     await victim.getByRole('button', { name: 'Pause' }).waitFor();
-    await page.getByText('The page goes on with').waitFor({ state: 'detached' });
+    await page.getByText('The page failed over to').waitFor({ state: 'detached' });
     await page.close();
   });
 
@@ -46,7 +50,7 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     const page = await openConsole(browser, port, '#/data');
     const reload = async (): Promise<void> => {
       await page.reload();
-      await page.getByRole('status').getByText('The page goes on with replica').waitFor();
+      await page.getByRole('status').getByText('The page failed over to replica').waitFor();
       await page.getByRole('link', { name: 'New key' }).waitFor();
     };
     await page.evaluate('navigator.serviceWorker.ready.then(() => {})');
@@ -60,7 +64,7 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
       await page.getByText('Learn Paxos').waitFor();
       await page.getByRole('link', { name: 'Data' }).click();
       t.match(await cluster(cure ?? '', '1'), { code: 0, stderr: '' });
-      await page.getByText('The page goes on with').waitFor({ state: 'detached' });
+      await page.getByText('The page failed over to').waitFor({ state: 'detached' });
     }
     await page.close();
   });
@@ -71,12 +75,12 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
       const page = await openConsole(browser, port, '#/data');
       await page.getByRole('link', { name: 'New key' }).waitFor();
       t.match(await cluster('cut-off', '1'), { code: 0, stderr: '' });
-      await page.getByRole('status').getByText('The page goes on with replica').waitFor();
+      await page.getByRole('status').getByText('The page failed over to replica').waitFor();
       await page.getByRole('link', { name: 'Cluster' }).click();
-      await page.getByText('Works, with something to mend').waitFor();
+      await page.getByText('Available, with warnings').waitFor();
       await page.getByText('Replica 1 is partitioned from the others').waitFor();
       t.match(await cluster('reconnect', '1'), { code: 0, stderr: '' });
-      await page.getByText('All is well').waitFor();
+      await page.getByRole('heading', { name: 'Healthy' }).waitFor();
       await page.close();
     },
   );
@@ -100,7 +104,7 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     const open = await openConsole(browser, port, '#/data?at=shop/');
     await open.getByRole('link', { name: 'apple' }).waitFor();
     for (const id of ['2', '3']) t.match(await cluster('kill', id), { code: 0, stderr: '' });
-    await open.getByRole('alert').getByText('This may be old.').waitFor();
+    await open.getByRole('alert').getByText('This data may be stale.').waitFor();
     await open.close();
 
     // Simulates that requests which need a majority get no response.
@@ -109,7 +113,7 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     await page.getByText('Reads and writes are unavailable: only 1 of 3').waitFor();
     await browser.unroute('**/v1/auth*');
     await page.getByRole('link', { name: 'Data' }).click();
-    await page.getByRole('alert').getByText('This may be old.').waitFor();
+    await page.getByRole('alert').getByText('This data may be stale.').waitFor();
     await page.getByRole('alert').getByText('cluster up').waitFor();
     await page.getByRole('link', { name: 'shop/' }).click();
     await page.getByRole('link', { name: 'apple' }).click();
@@ -121,11 +125,11 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
       .getByRole('button', { name: /^election/ })
       .last()
       .click();
-    await page.getByText('It has not won yet: that takes the promises of 2 of 3').waitFor();
+    await page.getByText('It has not won yet: it needs promises from 2 of 3').waitFor();
 
     t.equal((await cluster('up')).code, 0);
     await page.getByRole('link', { name: 'Data' }).click();
-    await page.getByText('This may be old.').waitFor({ state: 'detached' });
+    await page.getByText('This data may be stale.').waitFor({ state: 'detached' });
     await page.getByRole('link', { name: 'shop/' }).waitFor();
     await page.close();
   });
@@ -144,18 +148,21 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     await page.getByRole('link', { name: 'apple' }).waitFor();
     t.ok(shown.length > 0, 'its own cluster gets the token');
     t.equal((await cluster('down')).code, 0);
-    await page.getByRole('alert').getByText('No replica answers').waitFor();
+    await page.getByRole('alert').getByText('No replica is responding').waitFor();
     shown.length = 0;
     const other = localClusterDirectory(t);
     const founded = await runProgram(kvctlBin, ['cluster', '--dir', other, 'up', '--port', String(port)]);
     t.equal(founded.code, 0, founded.stderr);
-    await page.getByRole('alert').getByText('Another cluster has taken the address').waitFor();
-    await page.getByRole('link', { name: 'New key' }).click();
-    await page.getByLabel('Name.').fill('mine');
-    await page.getByRole('button', { name: 'Go on' }).click();
     await page
       .getByRole('alert')
-      .getByText('another cluster has the address of this page now')
+      .getByText('A different cluster is now running at this address. The data')
+      .waitFor();
+    await page.getByRole('link', { name: 'New key' }).click();
+    await page.getByLabel('Name.').fill('mine');
+    await page.getByRole('button', { name: 'Continue' }).click();
+    await page
+      .getByRole('alert')
+      .getByText(/^a different cluster is now running at this address/)
       .first()
       .waitFor();
     t.same(shown, [], 'another one never does');

@@ -33,7 +33,7 @@ const RECORD_BOARD = `
 function isAheadOf(picture: Picture, leader: number): boolean {
   const [known, told] = [(word: string) => word !== '', (word: string) => /chosen|applied/.test(word)];
   const own = picture[leader - 1] ?? '';
-  return (picture.some(known) && !known(own)) || (picture.some(told) && !told(own)) || own === 'not told';
+  return (picture.some(known) && !known(own)) || (picture.some(told) && !told(own)) || own === 'not reported';
 }
 
 t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t) => {
@@ -58,7 +58,7 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
     const slowDisk = (ms: number) => cluster('slow-disk', String(held), String(ms));
     t.teardown(() => slowDisk(0));
     t.equal((await slowDisk(60_000)).code, 0);
-    await page.getByRole('button', { name: 'Put something and follow it' }).click();
+    await page.getByRole('button', { name: 'Trace a write' }).click();
     const times = page.getByRole('region', { name: /^Slot \d/ });
     const onDisk = (id: number, when: string) =>
       times
@@ -88,7 +88,7 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
     t.teardown(() => cluster('slow-disk', String(slow), '0'));
     t.equal((await cluster('slow-disk', String(slow), '150')).code, 0);
     const page = await openConsole(browser, port + watcher - 1, '#/protocol');
-    const put = page.getByRole('button', { name: 'Put something and follow it', disabled: false });
+    const put = page.getByRole('button', { name: 'Trace a write', disabled: false });
     await put.waitFor();
     await page.evaluate(RECORD_BOARD);
     const board = page.getByRole('table').first();
@@ -115,14 +115,14 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
     }, 'the write of the slow disk');
     const places = [
       `A client asks replica ${watcher}`,
-      `Replica ${first} takes over`,
-      `Replica ${first} leads`,
+      `Replica ${first} receives the request`,
+      `Replica ${first} is the leader`,
       `Replica ${watcher} accepts`,
       `is on the disk of replica ${watcher}`,
       `Replica ${first} knows that slot`,
       `Replica ${first} applies`,
-      `Replica ${first} answers`,
-      `Replica ${watcher} answers`,
+      `Replica ${first} responds`,
+      `Replica ${watcher} responds`,
     ].map((text) => told.findIndex((line) => line.includes(text)));
     t.same(
       [...places].sort((a, b) => a - b),
@@ -140,41 +140,41 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
     const watcher = first === 1 ? 2 : 1;
     t.equal((await kvctl('put', 'hello', 'not yours')).code, 0);
     const page = await openConsole(browser, port + watcher - 1, '#/protocol');
-    await page.getByRole('button', { name: 'Put something and follow it' }).click();
+    await page.getByRole('button', { name: 'Trace a write' }).click();
     const story = page.getByRole('region', { name: 'One request, step by step' });
     await story.getByText(`A client asks replica ${watcher} to put “kvd/console/hello”`).waitFor();
     t.equal((await kvctl('get', 'hello')).stdout, 'not yours\n', 'it writes to a name of its own');
     await story.getByRole('button', { name: '▶|' }).click();
     for (const told of [
-      `Replica ${first} leads`,
+      `Replica ${first} is the leader`,
       `is on the disk of replica ${first}`,
-      `Replica ${watcher} answers`,
+      `Replica ${watcher} responds`,
     ])
       await story.getByText(told).first().waitFor();
 
-    await page.getByText('Break something, and watch').click();
+    await page.getByText('Inject faults').click();
     const victim = page.getByRole('group', { name: `Replica ${first}` });
     await victim.getByRole('button', { name: `Kill replica ${first}` }).click();
     const latest = page.getByRole('button', { name: /^election ballot/ }).last();
-    const why = page.getByText(/Replica \d stood for election because/);
+    const why = page.getByText(/Replica \d campaigned because/);
     // Another replica may campaign while the first election is being inspected.
     await until(async () => {
       await latest.click();
       return (await why.count()) > 0;
     }, 'it is told why a replica stood for election');
-    await page.getByText('It wins by promises of more than half, and not by being higher').waitFor();
-    await page.getByText(/Who promises ballot \d+\.\d accepts nothing at a lower one any more/).waitFor();
-    await page.getByRole('button', { name: 'Put something and follow it' }).click();
-    await story.getByText(/Replica \d leads\. It gives the change slot/).waitFor();
+    await page.getByText('A ballot wins with promises from a majority, not just by being higher').waitFor();
+    await page.getByText(/A replica that promises ballot \d+\.\d rejects all lower ballots/).waitFor();
+    await page.getByRole('button', { name: 'Trace a write' }).click();
+    await story.getByText(/Replica \d is the leader\. It proposes the change in slot/).waitFor();
     t.not(await leader(watcher), first, 'another one leads');
     await page.close();
   });
 
   await t.test('an operator sees which replica is down, and how to fix it', async (t) => {
     const page = await openConsole(browser, port + (await living(endpoints)) - 1);
-    await page.getByText('Works, with something to mend').waitFor();
+    await page.getByText('Available, with warnings').waitFor();
     t.match(await asTyped(page, /--dir \/.* restart \d/), { code: 0, stderr: '' });
-    await page.getByText('All is well').waitFor();
+    await page.getByRole('heading', { name: 'Healthy' }).waitFor();
 
     const drills = page.getByRole('region', { name: 'Drills' });
     await drills.getByRole('button', { name: 'Run' }).click();
@@ -239,7 +239,7 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
     t.match([await queue.status(), await queue.settings()], [{ waiting: 58, failed: 0 }, { paused: true }]);
     await press('Resume');
     await page.getByRole('button', { name: 'Pause' }).waitFor();
-    await press('End schedule digest');
+    await press('Delete schedule digest');
     await page.getByText('Schedule digest').waitFor({ state: 'detached' });
     t.match([(await queue.schedules()).length, await queue.settings()], [0, { paused: false }]);
     await page.getByRole('link', { name: 'Coordination' }).click();
@@ -249,7 +249,7 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
       `http://127.0.0.1:${port}/#/data?key=${encodeURIComponent('kvd/queue/mails/job/welcome')}`,
     );
     await page.getByRole('button', { name: 'Edit' }).click();
-    await page.getByRole('alert').getByText('This key is a part of a queue').waitFor();
+    await page.getByRole('alert').getByText('This key belongs to a queue').waitFor();
     await page.close();
     await kv.close();
   });

@@ -58,7 +58,7 @@ t.test("the console's Paxos lessons", { skip: NO_BROWSER }, async (t) => {
         // The test alternates between right and wrong answers.
         const choice = i % 2 === 0 ? question.right : (question.right + 1) % question.answers.length;
         await page.getByRole('button', { name: question.answers[choice] ?? '' }).click();
-        const solution = `${choice === question.right ? 'Right:' : `No. ${question.fails[choice]} The answer is:`} ${question.answers[question.right]}`;
+        const solution = `${choice === question.right ? 'Correct:' : `Incorrect. ${question.fails[choice]} The answer is:`} ${question.answers[question.right]}`;
         await told.getByText(solution).waitFor();
       }
       await page.getByRole('button', { name: 'Play again' }).waitFor();
@@ -81,13 +81,13 @@ t.test("the console's Paxos lessons", { skip: NO_BROWSER }, async (t) => {
       await page.keyboard.press('ArrowLeft');
       await isAt(2);
       await page.getByRole('button', { name: 'Next election' }).click();
-      await page.getByText(/stands for election with ballot/).waitFor();
+      await page.getByText(/campaigns with ballot/).waitFor();
       await page.getByRole('button', { name: 'back' }).click();
       await page.getByRole('button', { name: 'back' }).click();
       await page.getByRole('button', { name: 'back' }).click();
       await isAt(1);
       await page.getByRole('button', { name: 'Next fault' }).click();
-      await page.getByText(/^Replica 1 is cut off from the others/).waitFor();
+      await page.getByText(/^Replica 1 is partitioned from the others/).waitFor();
       t.equal(await page.getByRole('button', { name: 'Play' }).count(), 1, 'it stays there');
       await page.close();
     },
@@ -95,16 +95,16 @@ t.test("the console's Paxos lessons", { skip: NO_BROWSER }, async (t) => {
 
   await t.test("one click injects the lesson's fault into the live cluster", async (t) => {
     const page = await openConsole(browser, port, '#/learn?scenario=minority');
-    const button = page.getByRole('button', { name: /the leader, off from the others/ });
+    const button = page.getByRole('button', { name: /the leader, from the others/ });
     const leader = /replica (\d)/.exec((await button.textContent()) ?? '')?.[1];
     await button.click();
-    await page.getByText(/^Cut: \d – \d, \d – \d\.$/).waitFor();
+    await page.getByText(/^Partitioned: \d – \d, \d – \d\.$/).waitFor();
     await page.getByRole('link', { name: 'Watch the replicas' }).click();
-    const others = page.getByRole('rowheader', { name: /leads/ }).filter({ hasNotText: String(leader) });
+    const others = page.getByRole('rowheader', { name: /leader/ }).filter({ hasNotText: String(leader) });
     await others.waitFor();
     t.pass('another replica leads');
-    await page.getByRole('button', { name: 'Mend it now' }).click();
-    await page.getByText(/^Cut:/).waitFor({ state: 'detached' });
+    await page.getByRole('button', { name: 'Heal now' }).click();
+    await page.getByText(/^Partitioned:/).waitFor({ state: 'detached' });
     await page.close();
   });
   t.same(complaints, []);

@@ -33,17 +33,16 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
 
   await t.test('an exercise is solved manually, and stepping back undoes the last step', async (t) => {
     t.match(await after(page, 0), { broken: null, chosen: [{ slot: 1, values: ['members'] }] });
-    await page.getByRole('combobox', { name: 'Break a rule' }).selectOption('lowest-ballot');
-    await page.getByText('Switched off.').waitFor();
-    const pass = (type: string, from: number, to: number): string =>
-      `Let through: ${type} from ${from} to ${to}`;
+    await page.getByRole('combobox', { name: 'Disable a rule' }).selectOption('lowest-ballot');
+    await page.getByText('Rule disabled.').waitFor();
+    const pass = (type: string, from: number, to: number): string => `Deliver: ${type} from ${from} to ${to}`;
     const buttons = [
       'Put: replica 1',
-      'Stand: replica 2',
+      'Campaign: replica 2',
       pass('prepare', 2, 3),
       pass('promise', 3, 2),
       pass('accept', 2, 3),
-      'Stand: replica 3',
+      'Campaign: replica 3',
       pass('prepare', 3, 1),
       pass('promise', 1, 3),
       pass('accept', 3, 1),
@@ -68,7 +67,7 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
       .getByText(/ends differently.* kvd 0\.1\.0/)
       .waitFor();
     await other.goto(`${address}#replicas=4`);
-    await other.getByRole('alert').getByText('there can be 3, 5, 7 replicas').waitFor();
+    await other.getByRole('alert').getByText('the number of replicas must be one of 3, 5, 7').waitFor();
     await other.close();
   });
 
@@ -97,9 +96,9 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
   );
 
   await t.test('"Show me" plays the solution of an exercise', async (t) => {
-    await page.getByRole('combobox', { name: 'Break a rule' }).selectOption('small-quorum-odd');
+    await page.getByRole('combobox', { name: 'Disable a rule' }).selectOption('small-quorum-odd');
     await after(page, 0);
-    await page.getByRole('combobox', { name: 'Pace' }).selectOption({ label: 'quick' });
+    await page.getByRole('combobox', { name: 'Speed' }).selectOption({ label: 'fast' });
     await page.getByRole('button', { name: 'Show me' }).click();
     t.match(await after(page, 4), { verdict: /^Two values/ });
   });
@@ -111,7 +110,7 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
       await page.goto(`${address}#seed=7&replicas=3`);
       const length = page.getByText(`0 of ${recording.length - 1}`, { exact: true });
       await length.waitFor();
-      await page.getByRole('button', { name: 'Back to playing' }).click();
+      await page.getByRole('button', { name: 'Back to the playground' }).click();
       const file = path.join(t.testdir({}), 'trace.jsonl');
       writeFileSync(file, recording.map((line) => JSON.stringify(line)).join('\n'));
       await page.getByLabel('its trace file').setInputFiles(file);
@@ -126,10 +125,10 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
       t.teardown(() => cluster.close());
       await cluster.leader();
       const live = await openConsole(browser, Number(cluster.address(1).split(':')[1]), '#/protocol');
-      await live.getByRole('button', { name: 'Put something and follow it' }).click();
-      await live.getByText('A picture of the latest steps').click();
+      await live.getByRole('button', { name: 'Trace a write' }).click();
+      await live.getByText('Sequence diagram of the latest steps').click();
       await live
-        .locator('.picture')
+        .locator('.sequence-diagram')
         .getByText(/^accept \d+ at/)
         .first()
         .waitFor();

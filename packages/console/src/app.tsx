@@ -35,7 +35,7 @@ const VIEWS: readonly [View, ...View[]] = [
 
 export function App() {
   const now = session.value;
-  if (now.phase === 'asking') return <p class="first">Asking the replica…</p>;
+  if (now.phase === 'asking') return <p class="connecting">Connecting…</p>;
   if (now.phase === 'token-needed') return <LogIn refusal={now.refusal} />;
   return <Shell problem={now.problem} />;
 }
@@ -59,7 +59,7 @@ function Shell({ problem }: { readonly problem: string }) {
         ) : (
           <section>
             <h1>{view.title}</h1>
-            <Empty>This view needs the token of an admin.</Empty>
+            <Empty>This view requires an admin token.</Empty>
           </section>
         )}
       </main>
@@ -73,7 +73,7 @@ function Header({ views, now }: { readonly views: readonly View[]; readonly now:
   const alarms = problems.value.filter(({ severity }) => severity !== 'note').length;
   const isAlarm = problems.value.some(({ severity }) => severity === 'alarm');
   return (
-    <header class="top">
+    <header class="app-header">
       <a class="brand" href={hrefOf('cluster')}>
         kvd
       </a>
@@ -88,7 +88,7 @@ function Header({ views, now }: { readonly views: readonly View[]; readonly now:
         ))}
       </nav>
       {tokenName.value !== undefined && (
-        <span class="who">
+        <span class="account">
           {tokenName.value}
           <Button class="quiet" onClick={() => void logIn('')}>
             Log out
@@ -106,16 +106,16 @@ function LogIn({ refusal }: { readonly refusal: string }) {
   return (
     <main class="log-in">
       <Form onSend={() => logIn(text.value)}>
-        <h1>This cluster asks for a token</h1>
+        <h1>This cluster requires a token</h1>
         <label for="token">Token</label>
         <Field id="token" type="password" autocomplete="off" autofocus placeholder="kvd_…" text={text} />
         <Problem text={refusal} />
-        <button type="submit" class="main" disabled={text.value.trim() === ''}>
+        <button type="submit" class="primary" disabled={text.value.trim() === ''}>
           Log in
         </button>
         <Help>
-          You see and change what the token has a right to. This tab keeps it until it is closed. An admin
-          makes tokens:
+          The token's permissions determine what you can read and write. It is stored until this tab is
+          closed. An admin can create a token with:
         </Help>
         <Command text="kvctl token create NAME --read PREFIX" />
       </Form>

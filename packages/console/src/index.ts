@@ -6,5 +6,6 @@ export { PlayerButtons } from './protocol/player.js';
 export type { Step } from './protocol/step.js';
 export { readTrace, type Trace } from './protocol/trace.js';
 export { TraceView } from './protocol/trace-view.js';
-export { DisksView } from './learn/moment-view.js';
+export { DisksView, STATE_LABELS } from './learn/moment-view.js';
+
 export type { Moment } from './learn/lesson.js';

@@ -20,12 +20,16 @@ export function Notices() {
   if (reachability.value === 'foreign')
     return (
       <Notice>
-        Another cluster has taken the address of this page. What you see is old. Load the page again to see
-        the other cluster.
+        A different cluster is now running at this address. The data shown is stale. Reload the page to
+        connect to the new cluster.
       </Notice>
     );
   if (connection.value === 'lost')
-    return <Notice>No replica answers. What you see is old. The page goes on as soon as one does.</Notice>;
+    return (
+      <Notice>
+        No replica is responding. The data shown is stale. The page will reconnect automatically.
+      </Notice>
+    );
   return (
     <>
       {isDataStale.value && route.value.view !== 'cluster' && <StaleDataNotice />}
@@ -41,8 +45,8 @@ function StaleDataNotice() {
   const alarm = problems.value.find(({ severity }) => severity === 'alarm');
   return (
     <Notice>
-      <b>This may be old.</b> Replica {askedId.value} hears no leader, so it shows what it has itself, and
-      nothing can be changed.{' '}
+      <b>This data may be stale.</b> Replica {askedId.value} has no leader, so it serves its local state and
+      cannot accept writes.{' '}
       {alarm !== undefined && (
         <>
           {alarm.sentence} {alarm.command !== '' && <Command text={alarm.command} />}
@@ -61,13 +65,13 @@ function FailoverNotice() {
   const { view, query } = route.value;
   if (asked.value === '' || isBack) return null;
   return (
-    <p class="moved-on" role="status">
-      Replica {servedBy.value}, which this page came from, is silent. The page goes on with replica{' '}
+    <p class="failover-notice" role="status">
+      Replica {servedBy.value}, which served this page, is not responding. The page failed over to replica{' '}
       {askedId.value}.
       {!isPageCached.value && (
         <>
           {' '}
-          To load it again,{' '}
+          To reload it,{' '}
           <a href={`${asked.value}/${hrefOf(view, Object.fromEntries(query))}`}>open it there</a>.
         </>
       )}
@@ -81,19 +85,19 @@ export function Announcer() {
   const leader =
     (isAdmin.value ? leadership.value : replicas.value.get(askedId.value)?.last.status)?.leader ?? 0;
   return (
-    <p class="for-readers" role="status">
+    <p class="visually-hidden" role="status">
       {!isKnown.value || connection.value !== 'open'
         ? ''
         : leader === 0
-          ? 'No replica leads.'
-          : `Replica ${leader} leads.`}
+          ? 'There is no leader.'
+          : `Replica ${leader} is the leader.`}
     </p>
   );
 }
 
 function Notice({ children }: Parent) {
   return (
-    <section class="lost" role="alert">
+    <section class="notice" role="alert">
       <p>{children}</p>
     </section>
   );

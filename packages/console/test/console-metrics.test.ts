@@ -62,16 +62,20 @@ test('each past problem is reported once, as the majority observed it', async (t
     },
   ]);
   t.same(found.map(told), [
-    'No replica led for 1.0 s. Then replica 2 took over, because it was asked to.',
-    'Replica 3 was silent for 10 s.',
+    'There was no leader for 1.0 s. Then replica 2 became the leader, because it was asked to.',
+    'Replica 3 was unreachable for 10 s.',
   ]);
-  t.equal(told(silent(2, 0, null)), 'Replica 2 has been silent since.');
+  t.equal(told(silent(2, 0, null)), 'Replica 2 has been unreachable since then.');
   const cutLink = pastProblems([
     { id: 1, problems: [silent(2, 10_000, 31_000)] },
     { id: 2, problems: [silent(1, 10_000, 31_000), { ...lost, at: 10_100, until: 31_000, leader: 1 }] },
     { id: 3, problems: [] },
   ]);
-  t.same(cutLink.map(told), ['Replicas 1 and 2 did not hear each other for 21 s.'], 'replica 3 heard both');
+  t.same(
+    cutLink.map(told),
+    ['Replicas 1 and 2 could not reach each other for 21 s.'],
+    'replica 3 heard both',
+  );
 });
 
 test('requests served by a dead replica stay in the charts, and failures have their own series', async (t) => {

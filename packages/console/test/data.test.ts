@@ -80,7 +80,7 @@ test('a permission may cover a single key or a key range', async (t) => {
   t.same([isIn('a', one), isIn('ab', one), onlyKeyOf(one), rangeText(one)], [true, false, 'a', 'a']);
   const some: KeyRange = { access: 'read', from: 'a', to: 'c' };
   t.same([isIn('bz', some), isIn('c', some), onlyKeyOf(some)], [true, false, null]);
-  t.equal(rangeText(some), 'keys from a to before c');
+  t.equal(rangeText(some), 'keys from a to c (exclusive)');
   t.ok(isIn('z', { ...some, to: '' }), 'without an end');
 });
 

@@ -142,8 +142,8 @@ test('a trace can be played forward and backward, up to the invariant violation'
   t.match(trace, { seed: '7', replicas: [1, 2, 3], brokenAt: PUT.length + 1 });
   t.equal(boardAt(trace, 3).columns.length, 0);
   t.equal(boardAt(trace, 4).columns.length, 1);
-  t.throws(() => readTrace('{"a":1}\n', 'f'), /not say that it is a trace/);
-  t.throws(() => readTrace(`${text}\n{`, 'f'), /line 16 is no JSON/);
+  t.throws(() => readTrace('{"a":1}\n', 'f'), /not a kvd-sim trace header/);
+  t.throws(() => readTrace(`${text}\n{`, 'f'), /line 16 is not a JSON object/);
 });
 
 test("an election's majority is based on the voters, not on all replicas on the board", async (t) => {
@@ -160,11 +160,11 @@ test("an election's majority is based on the voters, not on all replicas on the 
   } as const;
   t.match(
     electionStory(column, 3),
-    /No promise of another .* promises of 2 of 3\.$/,
+    /No promise from another .* promises from 2 of 3\.$/,
     'a fourth replica only learns',
   );
-  t.match(electionStory(column, 3, 2), /It gave way/, 'another one leads');
-  t.match(electionStory({ ...column, wonAt: 5 }, 3), /^A majority promised .* not known any more/);
+  t.match(electionStory(column, 3, 2), /It lost the election/, 'another one leads');
+  t.match(electionStory({ ...column, wonAt: 5 }, 3), /^A majority promised .* no longer known/);
   const won = {
     ...column,
     wonAt: 5,
@@ -175,6 +175,6 @@ test("an election's majority is based on the voters, not on all replicas on the 
   };
   t.match(
     electionStory(won, 3),
-    /^Replica 3 promised to follow. With its own promise that is 2 of 3\. It leads/,
+    /^Replica 3 promised. With its own promise, that makes 2 of 3\. It has been the leader/,
   );
 });

@@ -98,14 +98,14 @@ export class Stage {
     await this.cluster.kill(...ids);
   }
 
-  /** Starts replicas without waiting for them. Founding members are connected through their proxies. */
+  /** Starts replicas without waiting for them. Initial members are connected through their proxies. */
   restart(...ids: readonly number[]): void {
     for (const id of ids) this.cluster.start(id, this.network.dialOf(id));
   }
 
   /** Restarts replicas and waits until they are ready. */
   async startAgain(...ids: readonly number[]): Promise<void> {
-    this.inject(`${this.named(ids)} started again`);
+    this.inject(`${this.named(ids)} restarted`);
     this.restart(...ids);
     await this.ready(...ids);
   }
@@ -211,7 +211,7 @@ export class Stage {
   }
 
   until(what: string, predicate: Test): Promise<void> {
-    return this.cluster.expect(READY_MS, predicate, () => `gave up waiting until ${what} (${READY_MS} ms)`);
+    return this.cluster.expect(READY_MS, predicate, () => `timed out waiting until ${what} (${READY_MS} ms)`);
   }
 
   private named(ids: readonly number[]): string {

@@ -33,7 +33,7 @@ export interface RunOptions extends DrillContextOptions {
   readonly templates: Templates;
 }
 
-/** @throws `TrialSetupError` if no cluster can be founded for the template */
+/** @throws `TrialSetupError` if the template cluster cannot be bootstrapped */
 export async function runDrill(
   drill: Drill,
   setting: DrillSetting,
@@ -75,7 +75,7 @@ async function injectFaultsUnderLoad(
 ): Promise<[fromMs: number, toMs: number]> {
   const { cluster, network, load } = stage;
   const onAborted = (error: unknown): void =>
-    stage.check('the drill was done', false, `it broke off: ${messageOf(error)}`);
+    stage.check('the drill was done', false, `aborted: ${messageOf(error)}`);
   let loadedMs = 0;
   let progress: NodeJS.Timeout | undefined;
   try {
@@ -141,7 +141,7 @@ async function checkDrill(
     );
   const longestGap = load.longestGap(loadedMs, tookMs);
   if (!drill.mayStall) {
-    const detail = `longest break ${Math.round(longestGap.ms)} ms, at most ${GAP_MS_MAX} ms`;
+    const detail = `longest gap ${Math.round(longestGap.ms)} ms, at most ${GAP_MS_MAX} ms`;
     stage.check('operations went on', longestGap.ms <= GAP_MS_MAX, detail);
   }
   for (const surprise of cluster.surprises) stage.check('no replica ended by itself', false, surprise);
@@ -182,7 +182,7 @@ async function checkDrill(
  */
 async function compareStates(stage: Stage): Promise<string | null> {
   const { cluster, ids } = stage;
-  let found = 'not all replicas answered';
+  let found = 'not all replicas responded';
   let hash: string | null = null;
   await cluster.waitFor(RECOVERY_MS_MAX, async () => {
     const states = await cluster.states();
@@ -199,7 +199,7 @@ async function compareStates(stage: Stage): Promise<string | null> {
   // A replica that detected divergence has replaced its state and is correct at the end, but it still counts as a
   // failure.
   const diverged = ids.filter((id) => cluster.log(id).includes(DIVERGED));
-  if (diverged.length > 0) found = `found wrong, and replaced: the state of replica ${diverged.join(', ')}`;
+  if (diverged.length > 0) found = `the state of replica ${diverged.join(', ')} diverged and was replaced`;
   stage.check('all replicas hold the same', hash === found, found);
   return hash;
 }

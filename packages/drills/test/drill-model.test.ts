@@ -42,8 +42,8 @@ t.test('money lost from the bank is detected in the history and in scans', (t) =
     /^bank: a scan found 1996 on 20 accounts, not 2000 on 20/,
     /^bank: a scan at revision 1 found 99 on bank\/01, the history says 100/,
     /^bank: after revision 2 the accounts hold 1995, not 2000/,
-    /^bank: the transfer that took revision 2 did bank\/01 -5; asked for was bank\/01 -5, bank\/02 5/,
-    /^bank: a scan that began after revision 0 found the accounts as they never were/,
+    /^bank: the transfer that took revision 2 did bank\/01 -5; the request was bank\/01 -5, bank\/02 5/,
+    /^bank: a scan that began after revision 0 found the accounts in a state that never existed/,
   ]);
   t.equal(found.length, 5);
   t.end();
@@ -56,10 +56,10 @@ t.test('a lost transfer or addition is detected, and so is one that no client re
   ledger.noteTxn({ op: 'add' }, { ...done(3), sum: '7' });
   const found = judged(ledger, [OPENING, MOVED, revision(3, put(COUNTER_KEY, '2'))]);
   t.match(found, [
-    /^counter: an addition was told 7, the history has 2 at revision 3/,
+    /^counter: an addition returned 7, the history has 2 at revision 3/,
     /^counter: revision 3 took the counter from 0 to 2/,
     /^bank: an acknowledged transfer, revision 9, is lost/,
-    /^bank: 1 transfers were done that no client was told of, but only 0 have an unknown outcome/,
+    /^bank: 1 transfers were applied without an acknowledgment, but only 0 have an unknown outcome/,
     /^counter: an acknowledged addition, revision 10, is lost/,
   ]);
   t.end();
@@ -72,8 +72,8 @@ t.test('a transaction that began after an acknowledgment must have a later revis
   ledger.noteTxn({ op: 'add' }, { ...done(3), sum: '1' }, 3);
   ledger.noteAudit(0, balances({}), 2);
   t.same(judged(ledger, [OPENING, MOVED, revision(3, put(COUNTER_KEY, '1'))]), [
-    'bank: a transaction that began after revision 3 was acknowledged took 3',
-    'bank: a scan that began after revision 2 found the accounts as they were through revision 1',
+    'bank: a transaction that began after revision 3 was acknowledged took revision 3',
+    'bank: a scan that began after revision 2 found the accounts in a stale state, last valid at revision 1',
   ]);
   t.end();
 });
@@ -119,7 +119,7 @@ t.test('unknown outcomes account for unacknowledged changes until they are resol
   t.match(ledger.books.transfer, { unknown: 1, unknownDone: 0, open: 1 }, 'one is still open');
   t.match(ledger.books.add, { unknown: 2, unknownDone: 1, open: 0 });
   const more = [...history, revision(4, put(COUNTER_KEY, '2'))];
-  t.match(judged(ledger, more), [/^counter: 1 additions were done that no client was told of/]);
+  t.match(judged(ledger, more), [/^counter: 1 additions were applied without an acknowledgment/]);
 });
 
 t.test('an operation with two revisions is detected, and so is a revision without an operation', (t) => {
@@ -133,7 +133,7 @@ t.test('an operation with two revisions is detected, and so is a revision withou
   t.match(
     judge.report.findings.map(({ text }) => text),
     [
-      /^operation 5.2 was done twice, in revisions 2 and 3/,
+      /^operation 5.2 was applied twice, in revisions 2 and 3/,
       /^after revision 3 the history has 5/,
       /^puts and deletes took 3 revisions, but only 1 can have taken one/,
     ],
@@ -157,11 +157,11 @@ t.test('a watcher that misses an event, sees one twice or sees a wrong one is de
     [
       'the end',
       [first, second, third],
-      /after revision 2 it saw nothing more; the history goes on with event 3/,
+      /after revision 2 it saw nothing more; the history continues with event 3/,
     ],
     ['twice', [first, first, second, third, last], /after revision 1 it saw an event of revision 1/],
-    ['another value', [{ ...first, value: 'x' }, second], /of revision 1 it saw something else than event 0/],
-    ['another order', [first, third, second, last], /of revision 2 it saw something else than event 1/],
+    ['another value', [{ ...first, value: 'x' }, second], /at revision 1 it saw an event other than event 0/],
+    ['another order', [first, third, second, last], /at revision 2 it saw an event other than event 1/],
   ];
   for (const [name, seen, wrong] of cases) {
     const found = difference(sighting(seen), sighting(events), 3, (index) => `event ${index}`);

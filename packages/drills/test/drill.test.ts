@@ -211,10 +211,10 @@ t.test('the human-readable verdict gives the reasons', (t) => {
   t.match(text, /^ +> client c2 +get .* -> "old"/m, 'the operation whose answer cannot be');
   t.match(
     text,
-    /bank +WRONG: not always 2,000 on 20 accounts: 5 transfers, 1 in conflict, 2 unknown of which 1 were done; added up after each, and in 3 scans/,
+    /bank +WRONG: not always 2,000 on 20 accounts: 5 transfers, 1 in conflict, 2 unknown of which 1 were applied; total checked after each, and in 3 scans/,
   );
-  t.match(text, /counter +counted to 5: 4 acknowledged, 1 unknown of which 1 were done/);
-  t.match(text, /watchers +all 1 saw the 12 revisions of the history, in order, once; went on 2 times/);
+  t.match(text, /counter +counted to 5: 4 acknowledged, 1 unknown of which 1 were applied/);
+  t.match(text, /watchers +all 1 saw the 12 revisions of the history, in order, once; resumed 2 times/);
   t.match(text, /wrong +bank: after revision 7/);
   t.match(text, /NOT OK +all replicas hold the same: a, b/);
   t.match(text, /kept +logs, data and the history \(for kvctl check\) are in \/scratch\/storm/);

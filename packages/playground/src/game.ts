@@ -3,11 +3,12 @@
  * flight until a move decides what happens to them, and virtual time barely advances between moves. The same moves
  * always produce the same run.
  *
- * A move is a sequence of words separated by dots:
+ * A move is a sequence of words separated by dots. Shared links contain these words, so they cannot be renamed:
  *     put.1 get.1 stand.1 kill.1 start.1 pause.1 wipe.1   act on a replica (stand: campaign)
  *     stall.1                                             stalls or resumes the replica's disk
  *     cut.1.2                                             cuts or restores a network link
  *     pass.accept.1.2 drop.… double.… hold.…              act on the oldest such message; an extra number skips that many
+ *                                                         (pass: deliver, double: duplicate)
  *     next                                                delivers the oldest message that is not held
  *     wait                                                advances time
  *     heartbeats                                          shows or hides heartbeats
@@ -16,7 +17,8 @@ import type { Moment, Step } from '@kvd/console';
 import { decodeServerFrame, encodeCommand, encodeRequest, NO_ORIGIN, type Response } from '@kvd/protocol';
 import { decodePeerFrame } from '@kvd/replica';
 import { type Host, lessonPlan, type ReplicaOverrides, ShownDisks, valueText, World, wrap } from '@kvd/sim';
-import { type InFlightMessage, describeMessage } from './messages.js';
+import { type ClientRequest, describeClient, describeRequest } from './clients.js';
+import { type InFlightMessage, describeMessage, describeValue } from './messages.js';
 
 /** Virtual time that passes after each move: long enough for disk writes, far too short for a timeout. */
 const MOVE_MS = 1;
@@ -26,7 +28,7 @@ const START_MS = 50;
 const WAIT_MS = 1_500;
 const STEPS_MAX = 300;
 const HIDDEN_MESSAGE_TYPES = /heartbeat|answer|report|probe/;
-const COLOURS = ['blue', 'green', 'orange'];
+const COLORS = ['blue', 'green', 'orange'];
 const KEY = Buffer.from('colour');
 
 /** What is shown after a move. */
@@ -34,7 +36,7 @@ export interface View extends Pick<Moment, 'replicas' | 'chosen'> {
   /** Sentences that describe the move and its effects. */
   readonly told: readonly string[];
   readonly letters: readonly InFlightMessage[];
-  readonly clients: readonly string[];
+  readonly clients: readonly ClientRequest[];
   /** The replicas whose disks are stalled. */
   readonly stalled: readonly number[];
   readonly showsHeartbeats: boolean;
@@ -60,7 +62,7 @@ export class Game {
   readonly #paused = new Set<number>();
   /** The pending writes of each stalled disk. */
   readonly #stalled = new Map<number, (() => void)[]>();
-  readonly #clients: string[] = [];
+  readonly #clients: ClientRequest[] = [];
   #inFlight: DeliverableMessage[] = [];
   #narration: string[] = [];
   #puts = 0;
@@ -113,7 +115,7 @@ export class Game {
         game.#intercepts(from as Host, to as Host, bytes) || send(from, to, bytes, isAhead),
     );
     game.#stepsSeen = game.#recorded.length;
-    game.#narration = ['Replica 1 leads. Let a client put something.'];
+    game.#narration = ['Replica 1 is the leader. Start by sending a put.'];
     game.#captureView();
     return game;
   }
@@ -138,7 +140,7 @@ export class Game {
       return verb === 'cut' ? this.#cut(host.id, Number(words[1])) : this.#actOn(host, verb);
     if (verb === 'heartbeats') {
       this.#showsHeartbeats = !this.#showsHeartbeats;
-      return `Heartbeats are ${this.#showsHeartbeats ? 'shown' : 'quiet'} from now on.`;
+      return `Heartbeats are ${this.#showsHeartbeats ? 'shown' : 'hidden'} from now on.`;
     }
     const [type, from, to, skipped = 0] = words;
     const letter =
@@ -156,17 +158,17 @@ export class Game {
     const what = `“${letter.says}” from replica ${letter.from}`;
     if (verb === 'hold') {
       letter.isHeld = !letter.isHeld;
-      return `${what} ${letter.isHeld ? 'is held back' : 'travels on'}.`;
+      return `${what} ${letter.isHeld ? 'is held' : 'is released'}.`;
     }
     if (verb === 'double') {
       this.#inFlight.push({ ...letter, id: ++this.#lastId });
-      return `${what} is on its way twice.`;
+      return `${what} is duplicated.`;
     }
     if (!['pass', 'next', 'drop'].includes(verb)) return undefined;
     this.#inFlight = this.#inFlight.filter((each) => each !== letter);
-    if (verb === 'drop') return `${what} is lost.`;
+    if (verb === 'drop') return `${what} is dropped.`;
     letter.arrive();
-    return `Replica ${letter.to} gets ${what}.`;
+    return `Replica ${letter.to} receives ${what}.`;
   }
 
   async #actOn(host: Host, verb: string): Promise<string | undefined> {
@@ -180,8 +182,8 @@ export class Game {
       this.#stalled.delete(host.id);
       this.#inFlight = this.#inFlight.filter(({ to }) => to !== host.id);
       return verb === 'kill'
-        ? `${who} is killed. Only its disk is left.`
-        : `${who} dies, and its disk is wiped.`;
+        ? `${who} is killed. Only the state on its disk survives.`
+        : `${who} is killed, and its disk is wiped.`;
     }
     if (!host.isUp) {
       if (verb !== 'start') return undefined;
@@ -189,28 +191,28 @@ export class Game {
       host.start();
       await this.#run(WAIT_MS, () => host.isUp);
       await this.#run(START_MS);
-      return `${who} starts with what is on its disk.`;
+      return `${who} restarts from the state on its disk.`;
     }
     if (verb === 'put' || verb === 'get') return this.#sendClientRequest(host.id, verb);
     if (verb === 'stand') {
       host.deliver(() => host.replica?.campaign());
-      return `${who} is told to stand for election.`;
+      return `${who} campaigns.`;
     }
     if (verb === 'stall') {
       const writes = this.#stalled.get(host.id);
       if (!this.#stalled.delete(host.id)) this.#stalled.set(host.id, []);
       for (const write of writes ?? []) write();
-      return `The disk of replica ${host.id} ${writes ? 'goes on' : 'hangs'}.`;
+      return `The disk of replica ${host.id} ${writes ? 'resumes' : 'stalls'}.`;
     }
     if (verb !== 'pause') return undefined;
     if (this.#paused.delete(host.id)) host.resume();
     else if (this.#paused.add(host.id)) host.pause();
-    return `${who} ${this.#paused.has(host.id) ? 'is paused. What arrives waits' : 'goes on'}.`;
+    return `${who} ${this.#paused.has(host.id) ? 'is paused. Incoming messages are queued' : 'resumes'}.`;
   }
 
   #cut(a: number, b: number): string | undefined {
     if (a === b || this.world.hosts[b - 1] === undefined) return undefined;
-    if (this.#cuts.delete(linkOf(a, b))) return `The link between ${a} and ${b} is mended.`;
+    if (this.#cuts.delete(linkOf(a, b))) return `The link between ${a} and ${b} is restored.`;
     this.#cuts.add(linkOf(a, b));
     this.#inFlight = this.#inFlight.filter(({ from, to }) => linkOf(from, to) !== linkOf(a, b));
     return `The link between ${a} and ${b} is cut.`;
@@ -218,22 +220,25 @@ export class Game {
 
   #sendClientRequest(replica: number, verb: 'put' | 'get'): string {
     const id = this.#clients.length;
-    const round = Math.floor(this.#puts / COLOURS.length);
-    const value = verb === 'get' ? '' : `${COLOURS[this.#puts++ % COLOURS.length]}${round ? round + 1 : ''}`;
-    const description = `replica ${replica} ${verb === 'get' ? 'for the colour' : `to store ${value}`}`;
+    const round = Math.floor(this.#puts / COLORS.length);
+    const value = verb === 'get' ? '' : `${COLORS[this.#puts++ % COLORS.length]}${round ? round + 1 : ''}`;
+    const pending: ClientRequest = { replica, verb, value, result: { type: 'pending' } };
     const before = this.#lastAcknowledgedPut;
     const onResponse = (_: number, response: Response): void => {
-      let answer = 'that nobody knows';
+      let result: ClientRequest['result'] = { type: 'unknown' };
       if (response.type === 'entry') {
-        answer = `that it is ${response.entry === null ? 'not set' : Buffer.from(response.entry.value).toString()}`;
+        const read = response.entry === null ? null : Buffer.from(response.entry.value).toString();
+        result = { type: 'read', value: read };
         if (response.revision < before.revision)
-          this.#verdict ??= `A client heard ${answer}, although ${before.value} was stored before it asked.`;
+          this.#verdict ??= `Stale read: a client read ${read ?? 'no value'}, although ${before.value} was acknowledged before the read began.`;
       } else if (response.type === 'result' && response.result.type === 'put') {
-        answer = 'that it is stored';
+        result = { type: 'acknowledged' };
         if (response.result.revision > this.#lastAcknowledgedPut.revision)
           this.#lastAcknowledgedPut = { ...response.result, value };
       }
-      this.#narration.push((this.#clients[id] = `The client that asked ${description} hears ${answer}.`));
+      const completed = { ...pending, result };
+      this.#clients[id] = completed;
+      this.#narration.push(describeClient(completed));
     };
     const handlers = { onResponse, onWelcome: () => undefined, onWatchMessage: () => undefined };
     const client = { id, slowMs: 0, onFrame: (frame: Uint8Array) => decodeServerFrame(frame, handlers) };
@@ -242,9 +247,9 @@ export class Game {
       verb === 'put'
         ? ({ type: 'mutate', command } as const)
         : ({ type: 'get', consistency: 'linearizable', key: KEY, revision: 0 } as const);
-    this.#clients.push(`The client that asked ${description} has no answer.`);
+    this.#clients.push(pending);
     this.world.connections.request(client, replica, encodeRequest(1, { ...request, timeoutMs: 60_000 }));
-    return `A client asks ${description}.`;
+    return `A client asks ${describeRequest(pending)}.`;
   }
 
   /** Intercepts a message from the network. Returns false if the message should be delivered without being shown. */
@@ -308,9 +313,9 @@ export class Game {
       const values = [...new Set([...this.#disks.chosenIn(slot), ...(this.#applied.get(slot) ?? [])])];
       const known = before === undefined ? values : (before.chosen[index]?.values ?? []);
       for (const value of values.filter((each) => !known.includes(each)))
-        this.#narration.push(`In slot ${slot}, ${value} is chosen.`);
+        this.#narration.push(`In slot ${slot}, ${describeValue(value)} is chosen.`);
       if (values.length > 1)
-        this.#verdict ??= `Two values are chosen in slot ${slot}: ${values.join(' and ')}.`;
+        this.#verdict ??= `Two values are chosen in slot ${slot}: ${values.map(describeValue).join(' and ')}.`;
       return { slot, values };
     });
     const view: View = {
@@ -329,6 +334,7 @@ export class Game {
   }
 }
 
+/** The recorded state of a replica, by role. It is hashed into shared links (link.ts), so it must not change. */
 const STATES: Readonly<Record<string, string>> = {
   leader: 'leads',
   candidate: 'stands',

@@ -3,6 +3,7 @@
  * because another release may replay the same moves differently.
  */
 import { crc32 } from 'node:zlib';
+import type { ClientRequest } from './clients.js';
 import { bugOf } from './exercises.js';
 import { Game, type View } from './game.js';
 
@@ -21,7 +22,7 @@ const MOVES_MAX = 2_000;
 export function parseRun(link: URLSearchParams): Run {
   const replicas = Number(link.get('replicas') ?? 3);
   const moves = link.get('moves')?.split(' ').filter(Boolean) ?? [];
-  if (!SIZES.includes(replicas)) throw new Error(`there can be ${SIZES.join(', ')} replicas`);
+  if (!SIZES.includes(replicas)) throw new Error(`the number of replicas must be one of ${SIZES.join(', ')}`);
   if (moves.length > MOVES_MAX) throw new Error(`it has more than ${MOVES_MAX} moves`);
   return { replicas, broken: link.get('broken') ?? '', moves };
 }
@@ -31,8 +32,24 @@ export function linkOf({ replicas, broken, moves }: Run, version: string, last: 
   return new URLSearchParams({ replicas: String(replicas), ...(broken && { broken }), ...more });
 }
 
+/** A checksum of the final state. Links from earlier releases contain it, so its input must not change. */
 export function outcomeOf({ replicas, chosen, clients }: View): string {
-  return crc32(Buffer.from(JSON.stringify([replicas, chosen, clients]))).toString(16);
+  return crc32(Buffer.from(JSON.stringify([replicas, chosen, clients.map(checksumTextOf)]))).toString(16);
+}
+
+/** The fixed encoding of a request in the checksum. It is never displayed. */
+function checksumTextOf({ replica, verb, value, result }: ClientRequest): string {
+  const client = `The client that asked replica ${replica} ${verb === 'get' ? 'for the colour' : `to store ${value}`}`;
+  switch (result.type) {
+    case 'pending':
+      return `${client} has no answer.`;
+    case 'unknown':
+      return `${client} hears that nobody knows.`;
+    case 'acknowledged':
+      return `${client} hears that it is stored.`;
+    case 'read':
+      return `${client} hears that it is ${result.value ?? 'not set'}.`;
+  }
 }
 
 /** @throws Error if there is no such rule */

@@ -3,6 +3,7 @@ import { DisksView, HelpBubble, SequenceDiagram, PlayerButtons, ThemeButton, Tra
 import { useSignal } from '@preact/signals';
 import { render } from 'preact';
 import { useEffect } from 'preact/hooks';
+import { describeClient } from './clients.js';
 import { EXERCISES } from './exercises.js';
 import type { View } from './game.js';
 import { type Run, SIZES } from './link.js';
@@ -20,7 +21,7 @@ import {
   trace,
 } from './session.js';
 
-const PACES = { slow: 2_400, steady: 1_200, quick: 300 };
+const PACES = { slow: 2_400, normal: 1_200, fast: 300 };
 /** The number of recent moves that are described in text. */
 const NARRATED_MOVES = 4;
 
@@ -36,8 +37,8 @@ function Page() {
         <h1>Break Paxos</h1>
         <ThemeButton />
         <p class="help">
-          These replicas run the code of kvd itself. They keep one log, and must never choose two values for a
-          slot of it. You are the network, and the power cut. The address of this page holds your run.
+          These replicas run kvd's own code. They keep one log, and must never choose two values for the same
+          slot. You control the network and the crashes. The URL of this page records your run.
         </p>
       </header>
       <div role="alert">{problem.value !== '' && <p class="problem">{problem}</p>}</div>
@@ -47,7 +48,7 @@ function Page() {
         <TraceView
           key={trace.value.name}
           trace={trace.value}
-          closes="Back to playing"
+          closes="Back to the playground"
           onClose={() => (trace.value = null)}
         />
       )}
@@ -70,7 +71,7 @@ function Page() {
 }
 
 function GameView({ run, game, correct }: DisplayedRun) {
-  const paceMs = useSignal(PACES.steady);
+  const paceMs = useSignal(PACES.normal);
   const view = game.views[at.value] as View;
   const isAtEnd = at.value === run.moves.length;
   useEffect(() => {
@@ -88,19 +89,20 @@ function GameView({ run, game, correct }: DisplayedRun) {
     else at.value = Math.max(0, to);
   };
   const beside = view.verdict === null ? undefined : correct?.views[at.value];
+  const correctClients = beside?.clients.map(describeClient);
   return (
     <>
       <Rules run={run} />
       <PlayerButtons player={{ at, last: run.moves.length, playing, goesOn: true, go }} />
       <div class="actions">
         <button type="button" onClick={() => move('wait')}>
-          Let time pass
+          Advance time
         </button>
         <button type="button" aria-pressed={view.showsHeartbeats} onClick={() => move('heartbeats')}>
           {view.showsHeartbeats ? 'Hide' : 'Show'} heartbeats
         </button>
         <select
-          aria-label="Pace"
+          aria-label="Speed"
           value={paceMs.value}
           onChange={({ currentTarget }) => (paceMs.value = Number(currentTarget.value))}
         >
@@ -129,17 +131,19 @@ function GameView({ run, game, correct }: DisplayedRun) {
               ))}
             {view.verdict !== null && (
               <p class="problem">
-                <b>You broke it. {view.verdict}</b> {EXERCISES[run.broken]?.why}
+                <b>Safety violation. {view.verdict}</b> {EXERCISES[run.broken]?.why}
               </p>
             )}
           </div>
           <DisksView now={view} before={game.views[at.value - 1]} />
           {beside && <DisksView now={beside} before={view} title="The same moves with the rule" />}
           <ul class="clients">
-            {view.clients.map((client, index) => (
+            {view.clients.map(describeClient).map((client, index) => (
               <li key={index}>
                 {client}{' '}
-                {beside && beside.clients[index] !== client && <i>With the rule: {beside.clients[index]}</i>}
+                {correctClients && correctClients[index] !== client && (
+                  <i>With the rule: {correctClients[index]}</i>
+                )}
               </li>
             ))}
           </ul>
@@ -159,7 +163,7 @@ function Rules({ run: { replicas, broken } }: { readonly run: Run }) {
     <section aria-label="Rules">
       <div class="actions">
         <select
-          aria-label="Size"
+          aria-label="Cluster size"
           value={replicas}
           onChange={({ currentTarget }) =>
             begin({ replicas: Number(currentTarget.value), broken, moves: [] })
@@ -172,11 +176,11 @@ function Rules({ run: { replicas, broken } }: { readonly run: Run }) {
           ))}
         </select>
         <select
-          aria-label="Break a rule"
+          aria-label="Disable a rule"
           value={broken}
           onChange={({ currentTarget }) => breakRule(currentTarget.value)}
         >
-          <option value="">Break a rule… (all hold now)</option>
+          <option value="">Disable a rule… (all are enabled)</option>
           {Object.entries(EXERCISES).map(([name, { rule }], index) => (
             <option key={name} value={name}>
               {index + 1}. {rule}
@@ -184,7 +188,7 @@ function Rules({ run: { replicas, broken } }: { readonly run: Run }) {
           ))}
         </select>
         <button type="button" onClick={() => begin({ replicas, broken, moves: [] })}>
-          Begin again
+          Start over
         </button>
         {exercise && (
           <button
@@ -198,9 +202,9 @@ function Rules({ run: { replicas, broken } }: { readonly run: Run }) {
         )}
       </div>
       {exercise && (
-        <details key={broken} class="cuts-now">
+        <details key={broken} class="callout">
           <summary>
-            <b>Switched off.</b> {exercise.instead} <u>Hint</u>
+            <b>Rule disabled.</b> {exercise.instead} <u>Hint</u>
           </summary>
           {exercise.hint}
         </details>

@@ -15,8 +15,11 @@ export interface InFlightMessage {
   readonly isHeld: boolean;
 }
 
+/** Names a value in a sentence. The simulator records a no-op as `empty`. */
+export const describeValue = (value: string): string => (value === 'empty' ? 'a no-op' : value);
+
 const entryText = ({ slot, ballot, value, chosen }: LogEntry): string =>
-  `${valueText(value)} in slot ${slot} ${chosen ? 'as chosen' : `at ${formatBallot(ballot)}`}`;
+  `${describeValue(valueText(value))} in slot ${slot} ${chosen ? 'as chosen' : `at ${formatBallot(ballot)}`}`;
 
 /**
  * Describes the message in a sentence. Returns null for a hidden message; heartbeats are hidden unless the player turns
@@ -26,24 +29,24 @@ export function describeMessage(message: PeerMessage, showsHeartbeats: boolean):
   const ballot = 'ballot' in message ? formatBallot(message.ballot) : '';
   switch (message.type) {
     case 'prepare':
-      return `Promise me ballot ${ballot}. What have you accepted?`;
+      return `Promise ballot ${ballot}, and report what you have accepted.`;
     case 'promise':
-      return `I promise ${ballot}. I have ${message.accepted.map(entryText).join(', ') || 'nothing new to you'}.`;
+      return `I promise ${ballot}. I have accepted ${message.accepted.map(entryText).join(', ') || 'nothing that you are missing'}.`;
     case 'nack':
-      return `No: I have promised ${formatBallot(message.promised)}.`;
+      return `Rejected: I have promised ${formatBallot(message.promised)}.`;
     case 'accept':
-      return `Accept ${valueText(message.value)} in slot ${message.slot}, at ballot ${ballot}.`;
+      return `Accept ${describeValue(valueText(message.value))} in slot ${message.slot}, at ballot ${ballot}.`;
     case 'accepted':
       return `I have slot ${message.slots.join(' and ')} on disk, at ballot ${ballot}.`;
     case 'notice':
-      return `What I sent at ${ballot} is chosen, up to slot ${message.chosenThrough}.`;
+      return `My proposals at ${ballot} are chosen, up to slot ${message.chosenThrough}.`;
     case 'fetch':
-      return `Send me what was chosen from slot ${message.fromSlot} on.`;
+      return `Send me the chosen values, starting at slot ${message.fromSlot}.`;
     case 'chosen':
-      return `Chosen: ${message.entries.map(({ slot, value }) => `${valueText(value)} in slot ${slot}`).join(', ') || `all up to slot ${message.chosenThrough}`}.`;
+      return `Chosen: ${message.entries.map(({ slot, value }) => `${describeValue(valueText(value))} in slot ${slot}`).join(', ') || `all slots up to ${message.chosenThrough}`}.`;
     case 'heartbeat':
       return showsHeartbeats
-        ? `I lead with ${ballot}. All up to slot ${message.chosenThrough} is chosen.`
+        ? `I am the leader at ballot ${ballot}. All slots up to ${message.chosenThrough} are chosen.`
         : null;
     case 'heartbeat-answer':
       return showsHeartbeats ? `I still follow ${ballot}.` : null;

@@ -1,4 +1,5 @@
 /** Draws the replicas as a ring with the in-flight messages between them, and the buttons that act on each. */
+import { STATE_LABELS } from '@kvd/console';
 import { nameOf, type View } from './game.js';
 import type { InFlightMessage } from './messages.js';
 import { move } from './session.js';
@@ -61,7 +62,7 @@ export function RingView({ view }: { readonly view: View }) {
             onClick={() => move(`cut.${id}.${other.id}`)}
           >
             <path d={`M${place(id).join()} ${place(other.id).join()}`} />
-            <path class="grip" d={`M${place(id).join()} ${place(other.id).join()}`} />
+            <path class="hit-area" d={`M${place(id).join()} ${place(other.id).join()}`} />
           </g>
         )),
       )}
@@ -71,13 +72,13 @@ export function RingView({ view }: { readonly view: View }) {
           <text class="number" y="-1">
             {id}
           </text>
-          <text y="15">{state === 'follows' ? promised : state.replace(/^(is|has) /, '')}</text>
+          <text y="15">{state === 'follows' ? promised : (STATE_LABELS[state] ?? state)}</text>
         </g>
       ))}
       {letters.map((letter) => (
         <g
           key={letter.id}
-          class={`letter ${letter.type} ${letter.isHeld ? 'held' : ''}`}
+          class={`message ${letter.type} ${letter.isHeld ? 'held' : ''}`}
           style={positionStyleOf(letter)}
           onClick={() => move(moveOf('pass', letter, view))}
         >
@@ -103,16 +104,16 @@ const PHASE_LABELS: Readonly<Record<string, string>> = {
 export function MessagesView({ view }: { readonly view: View }) {
   return (
     <section aria-label="Messages">
-      <h2>On their way</h2>
-      {view.letters.length === 0 && <p class="help">No message is on its way.</p>}
+      <h2>Messages in flight</h2>
+      {view.letters.length === 0 && <p class="help">No messages are in flight.</p>}
       <ol class="rows">
         {view.letters.map((letter) => {
           const { id, from, to, type, says, isHeld } = letter;
           const verbs = {
-            pass: 'Let through',
+            pass: 'Deliver',
             drop: 'Drop',
-            double: 'Double',
-            hold: isHeld ? 'Let go' : 'Hold',
+            double: 'Duplicate',
+            hold: isHeld ? 'Release' : 'Hold',
           };
           return (
             <li key={id}>
@@ -141,7 +142,7 @@ export function MessagesView({ view }: { readonly view: View }) {
 export function ReplicasView({ view: { replicas, stalled } }: { readonly view: View }) {
   return (
     <section aria-label="Replicas">
-      <h2>Do something at a replica</h2>
+      <h2>Replicas</h2>
       <ol class="rows">
         {replicas.map(({ id, state, cutFrom }) => {
           const of = `replica ${id}`;
@@ -149,8 +150,8 @@ export function ReplicasView({ view: { replicas, stalled } }: { readonly view: V
             <MoveButton key={verb} name={`${verb}.${id}`} label={label} of={of} />
           );
           const rare = {
-            pause: state === 'is paused' ? 'Go on' : 'Pause',
-            stall: stalled.includes(id) ? 'Free disk' : 'Stall disk',
+            pause: state === 'is paused' ? 'Resume' : 'Pause',
+            stall: stalled.includes(id) ? 'Resume disk' : 'Stall disk',
             wipe: 'Wipe disk',
           };
           return (
@@ -159,7 +160,7 @@ export function ReplicasView({ view: { replicas, stalled } }: { readonly view: V
               {Object.entries(
                 state === 'down'
                   ? { start: 'Start' }
-                  : { put: 'Put', get: 'Get', stand: 'Stand', kill: 'Kill' },
+                  : { put: 'Put', get: 'Get', stand: 'Campaign', kill: 'Kill' },
               ).map(button)}
               <details>
                 <summary aria-label={`More: ${of}`}>More</summary>
@@ -170,7 +171,7 @@ export function ReplicasView({ view: { replicas, stalled } }: { readonly view: V
                       <MoveButton
                         key={other.id}
                         name={`cut.${id}.${other.id}`}
-                        label={`${cutFrom.includes(other.id) ? 'Mend' : 'Cut'} link to ${other.id}`}
+                        label={`${cutFrom.includes(other.id) ? 'Restore' : 'Cut'} link to ${other.id}`}
                         of={of}
                       />
                     ),

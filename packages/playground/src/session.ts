@@ -45,7 +45,7 @@ async function show(run: Run, game: Game, position = run.moves.length): Promise<
 
 /** Starts a run. If `plays` is true, it is played back move by move. */
 export function begin(run: Run, plays = false): void {
-  enqueueChange('This cannot be played', async () => {
+  enqueueChange('Cannot start this run', async () => {
     await show(run, await replayRun(run), 0);
     playing.value = plays;
   });
@@ -72,7 +72,7 @@ export function move(name: string): void {
 }
 
 export function openTrace(file: File): void {
-  enqueueChange(`${file.name} cannot be played`, async () => {
+  enqueueChange(`Cannot open ${file.name}`, async () => {
     trace.value = readTrace(await file.text(), file.name);
   });
 }
@@ -80,12 +80,12 @@ export function openTrace(file: File): void {
 /** Loads and shows the run that the URL describes. */
 export function openLink(): void {
   const link = new URLSearchParams(location.hash.slice(1));
-  enqueueChange('This link cannot be played', async () => {
+  enqueueChange('Cannot open this link', async () => {
     const seed = link.get('seed');
     if (shown.value === null)
       await show(parseRun(new URLSearchParams()), await replayRun(parseRun(new URLSearchParams())));
     if (seed !== null) {
-      if (!/^\d+$/.test(seed)) throw new Error('a seed is a whole number');
+      if (!/^\d+$/.test(seed)) throw new Error('the seed must be a non-negative integer');
       const plan = planOf(Number(seed), Number(link.get('replicas')) || null, link.get('scenario') || null);
       const { recording = [] } = await simulate(plan, { records: true });
       trace.value = readTrace(recording.map((line) => JSON.stringify(line)).join('\n'), link.toString());
@@ -96,7 +96,7 @@ export function openLink(): void {
     const game = await replayRun(run);
     await show(run, game);
     if (link.has('outcome') && link.get('outcome') !== outcomeOf(game.views.at(-1) as View))
-      problem.value = `This run ends differently than it did for whoever made the link. That was with kvd ${link.get('version')}; this is ${VERSION}.`;
+      problem.value = `This run ends differently than when the link was created. The link is from kvd ${link.get('version')}; this is kvd ${VERSION}.`;
   });
 }
 

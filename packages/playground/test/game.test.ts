@@ -64,5 +64,5 @@ test('an impossible move is reported as impossible', async (t) => {
     moves: ['pass.accept.1.2', 'put.9', 'start.1', 'fly'],
   });
   for (const { told } of views.slice(1)) t.match(told, [/is not possible here/]);
-  await t.rejects(replayRun({ replicas: 3, broken: 'gravity', moves: [] }), /no rule 'gravity'/);
+  await t.rejects(replayRun({ replicas: 3, broken: 'gravity', moves: [] }), /unknown rule 'gravity'/);
 });

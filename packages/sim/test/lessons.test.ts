@@ -64,9 +64,9 @@ test("a lesson's sentence may consist only of verified facts", async (t) => {
   const story = new Story(1);
   await story.open();
   story.tell((f) => said`${f.leads(1)}.`);
-  t.equal(story.moments[0]?.sentence, 'Replica 1 leads with ballot 1.1.');
-  t.throws(() => story.tell((f) => said`${f.leads(2)}.`), /not true that replica 2 leads/);
-  t.throws(() => story.tell((f) => said`${f.died(1)}.`), /not true that replica 1 dies/);
+  t.equal(story.moments[0]?.sentence, 'Replica 1 is the leader with ballot 1.1.');
+  t.throws(() => story.tell((f) => said`${f.leads(2)}.`), /not true that replica 2 is the leader/);
+  t.throws(() => story.tell((f) => said`${f.died(1)}.`), /not true that replica 1 crashes/);
   t.throws(() => story.tell((f) => said`${f.leads(1)}, and replica 2 leads, too.`), /is not a verified fact/);
   t.throws(
     () => story.tell((f) => said`${f.leads(1)}.`, 'Replica 2 follows.'),

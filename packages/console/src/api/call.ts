@@ -66,8 +66,8 @@ export interface CallOptions {
 
 const UNREACHABLE_MESSAGES = {
   open: '',
-  silent: 'the replica that this page asks does not answer',
-  foreign: 'another cluster has the address of this page now',
+  silent: 'the replica that this page is connected to is not responding',
+  foreign: 'a different cluster is now running at this address',
 } as const;
 
 /** @throws ApiError if the response is an error, or if there is no response */
@@ -108,7 +108,11 @@ async function errorOf(response: Response): Promise<ApiError> {
     const { code, message } = JSON.parse(text);
     return new ApiError(String(code), String(message), response.status);
   } catch {
-    return new ApiError('KVD_UNREACHABLE', `an answer with status ${response.status}`, response.status);
+    return new ApiError(
+      'KVD_UNREACHABLE',
+      `unexpected response with HTTP status ${response.status}`,
+      response.status,
+    );
   }
 }
 

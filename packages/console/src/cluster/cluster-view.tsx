@@ -30,7 +30,7 @@ export function ClusterView() {
   if (!isKnown.value)
     return (
       <Empty>
-        {connection.value === 'lost' ? 'No replica has answered yet.' : 'Listening to the replicas…'}
+        {connection.value === 'lost' ? 'No replica has responded yet.' : 'Connecting to the replicas…'}
       </Empty>
     );
   return (
@@ -46,7 +46,8 @@ export function ClusterView() {
       <Drills />
       {!isAdmin.value && (
         <Help>
-          Your token shows the replica that this page asks. An admin's token shows all of them at work.
+          Your token shows details only for the replica that this page is connected to. An admin token shows
+          all replicas.
         </Help>
       )}
     </>
@@ -57,16 +58,16 @@ export function ClusterView() {
 function Summary() {
   const worst = problems.value.find(({ severity }) => severity !== 'note')?.severity;
   const isOld = connection.value === 'lost';
-  const title = { alarm: 'Needs help now', warning: 'Works, with something to mend' };
+  const title = { alarm: 'Needs immediate attention', warning: 'Available, with warnings' };
   const votes = voters.value.length;
   const spare = Math.ceil(votes / 2) - 1;
   return (
-    <section class={`summary ${isOld ? 'old' : (worst ?? 'well')}`}>
+    <section class={`summary ${isOld ? 'stale' : (worst ?? 'healthy')}`}>
       <h1>
         {isOld
-          ? `How it was at ${clock(nowMs.value)}`
+          ? `Last known state, at ${clock(nowMs.value)}`
           : worst === undefined || worst === 'note'
-            ? 'All is well'
+            ? 'Healthy'
             : title[worst]}
       </h1>
       <p>
@@ -74,8 +75,11 @@ function Summary() {
         {worst === undefined && votes > 0 && (
           <>
             {' '}
-            {votes} replicas <Term help="Every change needs the yes of more than half of them.">vote</Term>:{' '}
-            {spare === 0 ? 'none' : spare} of them may fail, and the cluster goes on.
+            {votes} replicas{' '}
+            <Term help="Every write must be accepted by a quorum, normally a majority of the voters.">
+              vote
+            </Term>
+            : the cluster tolerates the failure of {spare === 0 ? 'none' : spare} of them.
           </>
         )}
       </p>
@@ -94,8 +98,9 @@ function PartitionHint() {
   const areDown = others.every(({ id }) => processOf(id) === 'stopped');
   if (!areSilent || areDown) return null;
   return (
-    <div class="elsewhere">
-      This is what replica {askedId.value} hears. If it is cut off, another one knows more: <OtherReplicas />
+    <div class="partition-hint">
+      This is the view of replica {askedId.value}. If it is partitioned, another replica may have more
+      information: <OtherReplicas />
     </div>
   );
 }
@@ -105,16 +110,16 @@ function Leader() {
   if (now === null) {
     // The time of the election is available only with an admin token.
     const leader = replicas.value.get(askedId.value)?.last.status?.leader ?? 0;
-    return <>{leader === 0 ? 'No replica leads at the moment.' : `Replica ${leader} leads.`}</>;
+    return <>{leader === 0 ? 'There is currently no leader.' : `Replica ${leader} is the leader.`}</>;
   }
   return (
     <>
-      Replica {now.leader} has{' '}
-      <Term help="One replica at a time puts all changes in order. The others follow it, and one of them takes over when it falls silent.">
-        led
+      Replica {now.leader} has been the{' '}
+      <Term help="The replica that orders all writes. The others follow it, and elect a new leader if it stops responding.">
+        leader
       </Term>{' '}
       for {duration(Math.max(0, nowMs.value - now.since))}, since {clock(now.since)}.
-      {now.why === '' ? '' : ` It stood for election because ${now.why}.`}
+      {now.why === '' ? '' : ` It campaigned because ${now.why}.`}
     </>
   );
 }
@@ -122,7 +127,7 @@ function Leader() {
 function Findings() {
   if (problems.value.length === 0) return null;
   return (
-    <ul class="findings" aria-label="What is wrong, the worst first">
+    <ul class="findings" aria-label="Problems, most severe first">
       {problems.value.map(({ severity, sentence, command }) => (
         <li key={sentence} class={severity}>
           <p>{sentence}</p>
@@ -138,14 +143,14 @@ function OtherReplicas() {
   const { isBusy, problem, rerun } = useAsyncTask();
   const turn = async (member: Member): Promise<void> => {
     if (!(await switchToMember(member)))
-      throw new Error(`Replica ${member.id} does not answer this page at ${member.address}.`);
+      throw new Error(`Replica ${member.id} is not reachable from this page at ${member.address}.`);
   };
   return (
     <>
       <span class="actions">
         {otherMembers.value.map((member) => (
           <Button key={member.id} disabled={isBusy.value} onClick={() => rerun(() => turn(member))}>
-            Ask replica {member.id}
+            Switch to replica {member.id}
           </Button>
         ))}
       </span>
@@ -155,22 +160,28 @@ function OtherReplicas() {
 }
 
 const ROLES: Readonly<Record<string, string>> = {
-  leader: 'Puts all changes in order, and asks the others to write them to their disks.',
-  follower: 'Writes what the leader proposes to its disk, and says so. Takes over when the leader is silent.',
-  candidate: 'Asks the others whether it may lead.',
-  learner: 'Gets all data, and does not vote.',
-  witness: 'Votes, but holds no data.',
-  founding: 'Waits for the other replicas, to begin the cluster.',
-  stopped: 'Takes no part.',
+  leader: 'Orders all writes and replicates them to the other replicas.',
+  follower:
+    'Persists and acknowledges the proposals of the leader. Campaigns if the leader stops responding.',
+  candidate: 'Is campaigning to become the leader.',
+  learner: 'Receives all data, but does not vote.',
+  witness: 'Votes, but stores no data.',
+  founding: 'Is waiting for the other replicas in order to bootstrap the cluster.',
+  stopped: 'Is not participating in the cluster.',
 };
 
 /** Labels for an unresponsive replica. On a local test cluster, the console knows the cause. */
-const SILENT = { running: 'silent', stopped: 'not running', paused: 'paused', 'cut-off': 'cut off' } as const;
+const SILENT = {
+  running: 'unreachable',
+  stopped: 'not running',
+  paused: 'paused',
+  'cut-off': 'partitioned',
+} as const;
 
 /** One replica: its role, replication lag, disk, load and certificate. */
 function ReplicaCard({ id, address, silent, heardMs, last, cpu }: Replica) {
   const { status, load } = last;
-  const role = silent ? 'silent' : (status?.role ?? 'silent');
+  const role = silent ? 'unreachable' : (status?.role ?? 'unreachable');
   return (
     <article class={`replica ${role}`} aria-label={`Replica ${id}`}>
       <header>
@@ -185,12 +196,12 @@ function ReplicaCard({ id, address, silent, heardMs, last, cpu }: Replica) {
       </header>
       <dl>
         {silent && (
-          <Stat name="last heard" help="Since then, this replica has told the others nothing.">
+          <Stat name="last seen" help="When this replica last reported to the others.">
             {heardMs === 0 ? 'not since this page was opened' : `at ${clock(heardMs)}`}
           </Stat>
         )}
         {silent || status?.appliedThrough === undefined ? null : (
-          <Stat name="behind" help="Changes that are chosen, and that this replica has not applied yet.">
+          <Stat name="lag" help="The number of chosen slots that this replica has not applied yet.">
             {behind(status.appliedThrough)}
           </Stat>
         )}
@@ -198,12 +209,15 @@ function ReplicaCard({ id, address, silent, heardMs, last, cpu }: Replica) {
           <>
             <Stat
               name="disk"
-              help="How long a write takes until it is safe on the disk; what kvd's files take; what is free."
+              help="Latency of a durable write (fsync), size of the data directory, and free disk space."
             >
-              {load.syncMs === 0 ? 'no writes' : `${shortTime(load.syncMs)} a write`} ·{' '}
+              {load.syncMs === 0 ? 'no writes' : `${shortTime(load.syncMs)} per write`} ·{' '}
               {bytes(load.dataBytes)} · {bytes(load.diskFreeBytes)} free
             </Stat>
-            <Stat name="load" help="Of one processor core; memory; requests in the last second.">
+            <Stat
+              name="load"
+              help="CPU usage as a percentage of one core, memory usage, and requests per second."
+            >
               <Sparkline values={cpu} top={0.2} /> {Math.round(load.cpu * 100)} % ·{' '}
               {bytes(load.residentBytes)} · {count(Math.round(load.requestsPerSecond))}/s
             </Stat>
@@ -212,13 +226,13 @@ function ReplicaCard({ id, address, silent, heardMs, last, cpu }: Replica) {
         {status?.tls !== undefined && (
           <Stat
             name="certificate"
-            help="Shows clients and other replicas that this is really a replica of this cluster."
+            help="The TLS certificate that authenticates this replica to clients and peers."
           >
             {duration(Math.max(0, Date.parse(status.tls.certExpires) - nowMs.value))} left
           </Stat>
         )}
         {status?.version === undefined || silent ? null : (
-          <Stat name="runs for" help="Since its last start, and which version it is.">
+          <Stat name="uptime" help="Time since the replica started, and its version.">
             {duration(status.uptimeMs ?? 0)} · {status.version}
           </Stat>
         )}
@@ -242,5 +256,5 @@ function Stat({ name, help, children }: { readonly name: string; readonly help: 
 function behind(appliedThrough: number): string {
   const all = [...replicas.value.values()].map(({ last }) => last.status?.chosenThrough ?? 0);
   const lag = Math.max(0, Math.max(...all) - appliedThrough);
-  return lag === 0 ? 'nothing' : count(lag);
+  return lag === 0 ? 'none' : count(lag);
 }

@@ -13,9 +13,9 @@ interface DrillLine {
 }
 
 const VERDICTS: Readonly<Record<string, string>> = {
-  passed: 'Passed: no client lost anything, and nobody saw anything wrong.',
+  passed: 'Passed: no write was lost and no invariant was violated.',
   failed: 'Failed.',
-  skipped: 'It cannot run on this machine.',
+  skipped: 'Skipped: this drill cannot run on this machine.',
 };
 
 const sentenceLike = (text: string): string => `${text.slice(0, 1).toUpperCase()}${text.slice(1)}.`;
@@ -42,8 +42,8 @@ export function Drills() {
     <section class="drills" aria-label="Drills">
       <h2>Drills</h2>
       <Help>
-        A drill breaks a cluster of its own while clients use it, and then checks everything that they saw.
-        This cluster is not touched.
+        A drill injects faults into a separate cluster under load, and then checks every response that its
+        clients received. This cluster is not affected.
       </Help>
       <Form class="actions" onSend={() => run(play)}>
         <Select
@@ -80,7 +80,7 @@ export function Drills() {
       )}
       {end?.report !== undefined && (
         <details>
-          <summary>The report</summary>
+          <summary>Report</summary>
           <Verbatim>{JSON.stringify(end.report, null, 2)}</Verbatim>
         </details>
       )}

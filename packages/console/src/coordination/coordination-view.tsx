@@ -34,15 +34,15 @@ function Overview() {
   const { now: all, problem } = usePolling(readCoordination);
   return (
     <>
-      <h1>Who works together</h1>
+      <h1>Coordination</h1>
       <Problem text={problem} />
       {all === null ? (
-        <p class="help">Asking the leader…</p>
+        <p class="help">Loading…</p>
       ) : (
         <div class="coordination">
           <ContendedResources
             title="Locks"
-            help="One program at a time holds a lock. The others wait in line."
+            help="A lock is held by one client at a time. The others wait in a queue."
             all={all.locks}
             holder="holds it"
             holders="share it"
@@ -50,14 +50,14 @@ function Overview() {
           />
           <ContendedResources
             title="Elections"
-            help="Programs that do the same job choose the one who does it. This is not about the replicas."
+            help="Clients elect a leader among themselves. This is unrelated to the leader of the cluster."
             all={all.elections}
-            holder="leads"
+            holder="is the leader"
             command="kvctl elect NAME VALUE -- PROGRAM"
           />
           <ContendedResources
             title="Semaphores"
-            help="Only so many programs at a time hold a semaphore. The others wait in line."
+            help="A semaphore limits the number of concurrent holders. The others wait in a queue."
             all={all.semaphores}
             holder="holds it"
             holders="hold it"
@@ -87,7 +87,7 @@ interface ContendedResourcesProps {
 }
 
 function waiting(count: number): string {
-  return `${plural(count, 'other')} wait${count === 1 ? 's' : ''}`;
+  return `${plural(count, 'other')} waiting`;
 }
 
 function ContendedResources({
@@ -107,13 +107,13 @@ function ContendedResources({
             {room > 1 && Number.isFinite(room) ? `${inside} of ${room}: ` : ''}
             {queue
               .slice(0, Math.min(inside, HOLDERS_SHOWN))
-              .map(({ value }) => shown(value) || 'somebody')
+              .map(({ value }) => shown(value) || 'an unnamed client')
               .join(', ')}
             {inside > HOLDERS_SHOWN ? ` and ${plural(inside - HOLDERS_SHOWN, 'other')}` : ''}{' '}
             {inside > 1 ? holders : holder}
             {queue.length === inside ? '' : `, ${waiting(queue.length - inside)}`}
           </span>
-          <small class="help">To take it from {shown(queue[0]?.value ?? '') || 'the holder'}:</small>
+          <small class="help">To revoke it from {shown(queue[0]?.value ?? '') || 'the holder'}:</small>
           <Command text={`kvctl lease revoke ${queue[0]?.lease}`} />
         </li>
       ))}
@@ -125,7 +125,7 @@ function Leases({ all }: { readonly all: readonly Lease[] }) {
   return (
     <Panel
       title="Leases"
-      help="Keys that live only as long as a program says that it is alive. When it falls silent, they are deleted."
+      help="A lease is a time to live (TTL) that a client keeps renewing. When it expires, its keys are deleted."
       command="kvctl lease grant 60"
     >
       {all.slice(0, LEASES_SHOWN).map(({ lease, ttlMs, remainingMs }) => (
@@ -150,13 +150,13 @@ function Watchers() {
   return (
     <Panel
       title="Watchers"
-      help="Programs and pages that are told of changes as they happen."
+      help="Clients that are notified of changes as they happen."
       command="kvctl watch --prefix PREFIX"
     >
       {all.map(({ id, last }) => (
         <li key={id}>
           <b>Replica {id}</b>
-          <span>tells {plural(last.status?.watches ?? 0, 'watcher')}</span>
+          <span>serves {plural(last.status?.watches ?? 0, 'watcher')}</span>
         </li>
       ))}
     </Panel>
@@ -174,7 +174,7 @@ function Members({
   return (
     <Panel
       title="Members"
-      help="The replicas of this cluster. A voter counts when changes are chosen; a learner only has the data."
+      help="The replicas of this cluster. A voter counts toward the quorum; a learner only replicates the data."
       command="kvctl member plan remove ID"
     >
       {(all.length === 0 ? known : all).map(({ id, role, leader, note }, _, members) => (
@@ -182,7 +182,7 @@ function Members({
           <b>Replica {id}</b>
           <span>
             {role}
-            {leader ? ', leads' : ''}
+            {leader ? ', leader' : ''}
             {note === '' ? '' : `: ${note}`}
           </span>
           {leader && members.length > 1 ? <Command text="kvctl member move-leader" /> : null}
@@ -191,7 +191,7 @@ function Members({
       {waiting.map(({ id, address }) => (
         <li key={id}>
           <b>Replica {id}</b>
-          <span>at {address} waits to join</span>
+          <span>at {address} is waiting to join</span>
           <Command text={`kvctl member add ${id}`} />
         </li>
       ))}
@@ -205,8 +205,8 @@ function Tokens({ isOn, all }: { readonly isOn: boolean; readonly all: readonly 
       title="Tokens"
       help={
         isOn
-          ? 'Everybody shows a token, and does what it has a right to.'
-          : 'Tokens are off: whoever reaches a replica may read and change everything.'
+          ? 'Authentication is enabled: every client needs a token, and is limited to its permissions.'
+          : 'Authentication is disabled: anyone who can reach a replica can read and write all keys.'
       }
       command={isOn ? 'kvctl token create NAME --read PREFIX' : 'kvctl auth enable'}
     >
@@ -215,7 +215,7 @@ function Tokens({ isOn, all }: { readonly isOn: boolean; readonly all: readonly 
           <b>{token.name}</b>
           <span>
             {rightsOf(token)}
-            {token.ends === undefined ? '' : `, until ${moment(Date.parse(token.ends))}`}
+            {token.ends === undefined ? '' : `, expires ${moment(Date.parse(token.ends))}`}
           </span>
           <QuotaUsage {...token} />
           <Command text={`kvctl token revoke ${token.name}`} />
@@ -232,26 +232,26 @@ function QuotaUsage({ used, maxKeys, maxBytes, rate, rateBytes }: Token) {
   const parts = [
     maxKeys ? `${count(used.keys)} of ${plural(maxKeys, 'key')}` : plural(used.keys, 'key'),
     `${bytes(used.bytes)}${maxBytes ? ` of ${bytes(maxBytes)}` : ''}`,
-    rate && `at most ${plural(rate, 'request')} a second`,
-    rateBytes && `at most ${bytes(rateBytes)} a second`,
+    rate && `at most ${plural(rate, 'request')} per second`,
+    rateBytes && `at most ${bytes(rateBytes)} per second`,
   ];
   return (
     <small>
-      {(maxKeys ?? maxBytes) && <meter value={fill} high={0.9} title="Share of its quota" />}{' '}
+      {(maxKeys ?? maxBytes) && <meter value={fill} high={0.9} title="Quota usage" />}{' '}
       {parts.filter(Boolean).join(', ')}
     </small>
   );
 }
 
-const ACCESS_VERBS = { read: 'reads', write: 'changes', 'write-only': 'changes, without reading,' } as const;
+const ACCESS_VERBS = { read: 'read', write: 'read and write', 'write-only': 'write (but not read)' } as const;
 
 function rightsOf({ admin, grants, ranges }: Token): string {
-  if (admin) return 'may do everything';
+  if (admin) return 'admin (all permissions)';
   const all = [
     ...grants.map(
       (grant) => `${ACCESS_VERBS[grant.access]} ${shown(bytesIn(grant, 'prefix')) || 'all keys'}`,
     ),
     ...rangesIn(ranges).map((range) => `${ACCESS_VERBS[range.access]} ${rangeText(range)}`),
   ];
-  return all.length === 0 ? 'may do nothing' : all.join(', ');
+  return all.length === 0 ? 'no permissions' : all.join(', ');
 }

@@ -8,7 +8,7 @@ export function Journals({ all }: { readonly all: readonly JournalSummary[] }) {
   return (
     <Panel
       title="Journals"
-      help="Ordered logs. Programs append entries, and read them all in the same order."
+      help="Append-only logs. All clients read the entries in the same order."
       command="kvctl journal append NAME VALUE"
     >
       {all.map(({ name, last }) => (
@@ -25,7 +25,7 @@ export function Groups({ all }: { readonly all: readonly GroupSummary[] }) {
   return (
     <Panel
       title="Groups"
-      help="Programs that say that they are there. Who falls silent has left."
+      help="Group membership. A client leaves the group when its lease expires."
       command="kvctl scan kvd/group/"
     >
       {all.map(({ name, members }) => (

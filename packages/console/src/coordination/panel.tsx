@@ -50,10 +50,10 @@ interface PanelProps {
 
 export function Panel({ title, help, command, children }: PanelProps) {
   return (
-    <section class="part" aria-label={title}>
+    <section class="panel" aria-label={title}>
       <h2>{title}</h2>
       <p class="help">{help}</p>
-      {toChildArray(children).length === 0 ? <p>None at the moment.</p> : <ul>{children}</ul>}
+      {toChildArray(children).length === 0 ? <p>None.</p> : <ul>{children}</ul>}
       <Command text={command} />
     </section>
   );

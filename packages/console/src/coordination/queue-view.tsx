@@ -54,7 +54,7 @@ export function Queues({ all }: { readonly all: readonly QueueSummary[] }) {
   return (
     <Panel
       title="Queues"
-      help="Jobs that programs do. Each is finished once, and tried again when it fails."
+      help="Job queues. Each job is completed once, and retried if it fails."
       command="kvctl queue add NAME DATA"
     >
       {all.map(({ name, counts, isPaused }) => (
@@ -123,11 +123,11 @@ export function QueueView({
             <b>Schedule {shown(bytesOf(id))}</b>
             <small class="help">
               {cron ? `${cron} in ${timeZone}` : `every ${duration(everyMs)}`}, next run{' '}
-              {nextMs ? moment(nextMs) : 'not planned'}
+              {nextMs ? moment(nextMs) : 'not scheduled'}
             </small>
             {button(
-              'End',
-              `End schedule ${id}`,
+              'Delete',
+              `Delete schedule ${id}`,
               'DELETE',
               `/v1/schedules/${encoded(name)}/${encodeURIComponent(id)}`,
             )}
@@ -147,7 +147,7 @@ export function QueueView({
           : button('Pause', 'Pause', 'POST', `${path}/pause`)}
       </nav>
       <Problem text={refusal.value || problem} />
-      {now?.jobs.length === 0 ? <Empty>No job is {state}.</Empty> : null}
+      {now?.jobs.length === 0 ? <Empty>No {state} jobs.</Empty> : null}
       <ul aria-label="Jobs">
         {now?.jobs.map((job) => {
           const to = `${path}/${encodeURIComponent(job.id)}`;
@@ -176,9 +176,9 @@ export function QueueView({
   );
 }
 
-/** `1 of 3 attempts, added 12:00:01, began 12:00:02` */
+/** `1 of 3 attempts, added 12:00:01, started 12:00:02` */
 function jobSummaryOf({ attempt, attempts, addedMs, startMs, endMs }: Job, state: JobState): string {
-  const times = { added: addedMs, [state === 'delayed' ? 'begins' : 'began']: startMs, ended: endMs };
+  const times = { added: addedMs, [state === 'delayed' ? 'starts' : 'started']: startMs, finished: endMs };
   const timestamps = Object.entries(times).map(([what, ms]) => (ms ? `, ${what} ${moment(ms)}` : ''));
   return `${attempt} of ${attempts} attempts${timestamps.join('')}`;
 }

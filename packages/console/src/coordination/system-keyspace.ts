@@ -60,7 +60,7 @@ const SYSTEM_PREFIXES: readonly (readonly [Bytes, string])[] = [
   ['kvd/queue/', 'a queue'],
   ['kvd/group/', 'a group'],
   ['kvd/semaphore/', 'a semaphore'],
-  ['kvd/object/', 'an object that programs share'],
+  ['kvd/object/', 'a shared object'],
 ];
 
 /**

@@ -31,11 +31,11 @@ export function DataView() {
   const isOne = starts.length === 1 && readableRanges.value.length === 0;
   const at = query.get('at') ?? (isOne ? starts[0] : undefined);
   if (starts.length + readableRanges.value.length === 0)
-    return <Empty>Your token has no right to read any key.</Empty>;
+    return <Empty>Your token has no read permission for any key.</Empty>;
   const key = query.get('key');
   if (key !== undefined && mayReadKey(key) && (at === undefined || !mayBrowse(at)))
     return (
-      <section class="side" aria-label="Details">
+      <section class="side-panel" aria-label="Details">
         <KeyView key={key} name={key} then={0} back={hrefOf('data')} />
       </section>
     );
@@ -54,14 +54,14 @@ export function DataView() {
     if (side === 'find') return <SearchView key={`${at}\n${find}`} at={at} text={find} back={back} />;
     return (
       <div class="hint">
-        <p>Choose a key to see its value, who changed it, when and why.</p>
-        <Help>The arrow keys move through the list, Enter opens.</Help>
+        <p>Select a key to see its value and its history.</p>
+        <Help>Use the arrow keys to move through the list, and Enter to open a key.</Help>
       </div>
     );
   };
   return (
-    <div class={`data ${side === '' ? '' : 'has-side'}`}>
-      <h1 class="for-readers">Data</h1>
+    <div class={`data ${side === '' ? '' : 'has-side-panel'}`}>
+      <h1 class="visually-hidden">Data</h1>
       <Folder key={`${at}@${then}`} at={at} then={then} chosen={key ?? ''} />
       <Details key={`${side} ${key}`} isOpen={side !== ''} back={back}>
         {inside()}
@@ -94,7 +94,7 @@ function Details({ isOpen, back, children }: DetailsProps) {
     [isOpen, back],
   );
   return (
-    <section class="side" aria-label="Details" ref={place} tabIndex={-1}>
+    <section class="side-panel" aria-label="Details" ref={place} tabIndex={-1}>
       {children}
     </section>
   );
@@ -112,10 +112,12 @@ interface ReadableRootsProps {
  */
 function ReadableRoots({ prefixes, refused }: ReadableRootsProps) {
   return (
-    <section class="starts">
-      <h1>What you may read</h1>
+    <section class="readable-roots">
+      <h1>Keys that you can read</h1>
       {refused !== undefined && (
-        <Problem text={`Your token has no right to read ${refused === '' ? 'all keys' : shown(refused)}.`} />
+        <Problem
+          text={`Your token has no permission to read ${refused === '' ? 'all keys' : shown(refused)}.`}
+        />
       )}
       <ul>
         {prefixes.map((prefix) => (
@@ -174,8 +176,8 @@ function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list' | 'filter'>) 
       {then === 0 ? (
         <FolderActions at={at} />
       ) : (
-        <p class="then">
-          As it was at revision {then}. <a href={hrefOf('data', { at })}>Back to now</a>
+        <p class="past-revision">
+          Viewing revision {then}. <a href={hrefOf('data', { at })}>Back to the current revision</a>
         </p>
       )}
       <FolderRows list={list} filter={filter} at={at} chosen={chosen} then={then} />
@@ -183,7 +185,7 @@ function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list' | 'filter'>) 
         {!isFollowed || isStale || connection.value !== 'open'
           ? ''
           : isFlood.value
-            ? 'Too many changes to show each one; looking again soon.'
+            ? 'Too many changes to show live. The list will refresh shortly.'
             : 'Changes appear as they happen.'}
       </p>
     </section>
@@ -196,7 +198,7 @@ function Breadcrumbs({ at }: { readonly at: Bytes }) {
   const rest = at.slice(start.length);
   const parts = rest.match(/[^/]*\/|[^/]+$/g) ?? [];
   return (
-    <nav class="path" aria-label="Where you are">
+    <nav class="breadcrumbs" aria-label="Breadcrumbs">
       <a href={hrefOf('data', { at: start })}>{start === '' ? 'All keys' : shown(start)}</a>
       {parts.map((part, i) => {
         const prefix = start + parts.slice(0, i + 1).join('');
@@ -229,9 +231,9 @@ function FolderActions({ at }: { readonly at: Bytes }) {
       {isWhole ? (
         link('find', 'Search')
       ) : (
-        <span class="help">Your token shows only a part of this folder.</span>
+        <span class="help">Your token can read only part of this folder.</span>
       )}
-      {!mayWriteIn(at) && <span class="help">Your token may only read here.</span>}
+      {!mayWriteIn(at) && <span class="help">Your token has read-only access here.</span>}
     </div>
   );
 }
@@ -243,11 +245,11 @@ function NewKey({ at, back }: FolderSide) {
     <Form class="edit" onSend={() => go('data', { at, key: at + bytesOf(name.value) })}>
       <SideTitle back={back}>New key{at === '' ? '' : ` in ${shown(at)}`}</SideTitle>
       <label class="reason">
-        <span>Name. A / makes a folder.</span>
+        <span>Name. Use / to create a folder.</span>
         <Field autofocus text={name} />
       </label>
-      <button type="submit" class="main" disabled={name.value === ''}>
-        Go on
+      <button type="submit" class="primary" disabled={name.value === ''}>
+        Continue
       </button>
     </Form>
   );

@@ -26,7 +26,7 @@ export function Difference({
     const [old, now] = [linesOf(before), linesOf(after)];
     return old === null || now === null ? undefined : diffLines(old, now, { timeout: COMPARE_MS });
   }, [before, after]);
-  if (before === after) return <Help>Nothing changes.</Help>;
+  if (before === after) return <Help>No changes.</Help>;
   if (changes === undefined)
     return (
       <Help>

@@ -55,7 +55,8 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
     const patch = structuredPatch('', '', form.text, text.value, '', '', { context: 1 });
     const merged = applyPatch(theirs, patch);
     if (merged === false)
-      return void (problem.value = 'Both have changed the same lines. Take over by hand what is to stay.');
+      return void (problem.value =
+        'Cannot merge: both edits change the same lines. Resolve the conflict manually.');
     [seen.value, text.value, isReviewing.value] = [entry, merged, true];
   };
   useEffect(() => {
@@ -85,15 +86,15 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
     >
       {ownerOf(name) !== '' && (
         <Problem
-          text={`This key is a part of ${ownerOf(name)}. Programs rely on what it says: a change by hand can lose their work.`}
+          text={`This key belongs to ${ownerOf(name)}. Applications depend on its value, and editing it manually can cause data loss.`}
         />
       )}
-      {draft !== undefined && <Help>This is your text from before. It is not saved yet.</Help>}
+      {draft !== undefined && <Help>Your unsaved draft has been restored.</Help>}
       {isReviewing.value ? (
         <Difference before={seen.value?.value ?? null} after={value} />
       ) : isBinary ? (
         <label class="reason">
-          <span>This value is no text. A file can take its place.</span>
+          <span>This value is binary. Upload a file to replace it.</span>
           <input
             type="file"
             onChange={({ currentTarget: { files } }) => {
@@ -107,19 +108,23 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
         <Editor text={text} />
       )}
       <Problem
-        text={broken === '' ? '' : `This was JSON, and is none now. Programs may fail to read it. ${broken}`}
+        text={
+          broken === ''
+            ? ''
+            : `The value is no longer valid JSON. Applications may fail to parse it. ${broken}`
+        }
       />
       <NoteFields reason={reason} />
       <Problem text={problem.value} />
       {isOutdated && (
         <>
           <Problem
-            text={`Somebody else ${entry === null ? 'deleted' : 'changed'} the key meanwhile. Saving would undo that.`}
+            text={`Another client ${entry === null ? 'deleted' : 'changed'} the key while you were editing. Saving would overwrite that change.`}
           />
           {entry !== null && !isBinary && (
             <>
-              <div class="three">
-                {Object.entries({ 'When you began': form.text, Theirs: theirs, Yours: text.value }).map(
+              <div class="three-way">
+                {Object.entries({ Original: form.text, Theirs: theirs, Yours: text.value }).map(
                   ([title, each]) => (
                     <div key={title}>
                       <h3>{title}</h3>
@@ -137,24 +142,24 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
               isReviewing.value = true;
             }}
           >
-            Compare with what is there now
+            Compare with the current value
           </Button>
         </>
       )}
       <div class="actions">
         <button
           type="submit"
-          class="main"
+          class="primary"
           disabled={isReviewing.value && (isOutdated || value === seen.value?.value)}
           onClick={(event) => {
             // The second click of a double click would save before the user has seen the diff.
             if (event.detail > 1) event.preventDefault();
           }}
         >
-          {!isReviewing.value ? 'See the difference' : broken === '' ? 'Save' : 'Save it all the same'}
+          {!isReviewing.value ? 'Review changes' : broken === '' ? 'Save' : 'Save anyway'}
         </button>
         <Button onClick={isReviewing.value ? setting(isReviewing, false) : leave}>
-          {isReviewing.value ? 'Change more' : 'Leave it as it is'}
+          {isReviewing.value ? 'Keep editing' : 'Cancel'}
         </Button>
         {entry === null || isReviewing.value ? null : (
           <Button class="danger" disabled={isOutdated} onClick={() => rerun(() => send('DELETE'))}>

@@ -82,11 +82,9 @@ export function FolderRows({ list, filter, at, chosen, then }: FolderRowsProps) 
       >
         {isEmpty && (
           <Empty>
-            There is no key here{then === 0 ? '' : ' at that time'}.{' '}
+            No keys in this folder{then === 0 ? '' : ' at that revision'}.{' '}
             {then === 0 && (
-              <a href={hrefOf('data', { at, show: 'history' })}>
-                What was here before, and how to put it back
-              </a>
+              <a href={hrefOf('data', { at, show: 'history' })}>View the history and restore keys</a>
             )}
           </Empty>
         )}
@@ -105,11 +103,11 @@ export function FolderRows({ list, filter, at, chosen, then }: FolderRowsProps) 
                 })}
                 aria-current={name === chosen ? 'true' : undefined}
               >
-                <span>{shown(name.slice(at.length)) || '(the key that is called like the folder)'}</span>
+                <span>{shown(name.slice(at.length)) || '(key with the same name as the folder)'}</span>
                 {!isFolder && (
                   <small title={`Changed at revision ${revision}`}>
                     {details.get(name)}
-                    <span class="for-readers">revision </span>
+                    <span class="visually-hidden">revision </span>
                     {count(revision)}
                   </small>
                 )}
@@ -168,11 +166,11 @@ function JumpTo({ at, then, filter }: Omit<FolderRowsProps, 'list' | 'chosen'>) 
     else go('data', { at: isWhole ? typed : at + typed, was });
   };
   return (
-    <Form class="jump" onSend={jump}>
+    <Form class="search-form" onSend={jump}>
       <Field
         type="search"
-        aria-label="Show the keys that begin with"
-        placeholder="Show keys that begin with…"
+        aria-label="Filter keys by prefix"
+        placeholder="Filter keys by prefix…"
         text={filter}
       />
     </Form>

@@ -91,13 +91,13 @@ export function HistoryList({ range, version = 0, first = NO_FILTER }: HistoryLi
       <Problem text={problem.value} />
       {all === null ? (
         problem.value === '' ? (
-          <Help>Reading the history…</Help>
+          <Help>Loading the history…</Help>
         ) : null
       ) : all.length === 0 ? (
         <Empty>
           {wanted.value === NO_FILTER
-            ? 'Nothing was changed here that is still remembered.'
-            : 'No change like that was found.'}
+            ? 'No changes in the retained history.'
+            : 'No changes match the filter.'}
         </Empty>
       ) : (
         <ol class="revisions">
@@ -116,7 +116,7 @@ export function HistoryList({ range, version = 0, first = NO_FILTER }: HistoryLi
           disabled={isBusy.value}
           onClick={() => read(next.value, all ?? [], (all?.length ?? 0) + PAGE)}
         >
-          {isBusy.value ? 'Reading…' : 'Show older ones'}
+          {isBusy.value ? 'Loading…' : 'Show older changes'}
         </Button>
       )}
     </>
@@ -140,7 +140,7 @@ function Revision({ done, range, onRestored }: RevisionProps) {
     <li>
       <header>
         <time dateTime={new Date(atMs).toISOString()}>{moment(atMs)}</time>
-        <b>{principal || 'somebody'}</b>
+        <b>{principal || 'unknown author'}</b>
         <span class="help">revision {revision}</span>
       </header>
       {reason !== '' && <q>{reason}</q>}
@@ -156,7 +156,7 @@ function Revision({ done, range, onRestored }: RevisionProps) {
       <OtherKeys count={events.length - EVENTS_SHOWN} />
       <footer class="actions">
         {!isKey && (
-          <a href={hrefOf('data', { at: name, was: String(revision - 1) })}>Look at it before this</a>
+          <a href={hrefOf('data', { at: name, was: String(revision - 1) })}>View before this change</a>
         )}
         {keys.every(mayWrite) && (
           <Button
@@ -164,7 +164,7 @@ function Revision({ done, range, onRestored }: RevisionProps) {
             aria-expanded={isRestoring.value}
             onClick={setting(isRestoring, !isRestoring.value)}
           >
-            Put back as before this
+            Restore to before this change
           </Button>
         )}
       </footer>
@@ -196,20 +196,20 @@ function HistoryFilter({ wanted }: { readonly wanted: Signal<HistoryCriteria> })
   );
   return (
     <details class="filter">
-      <summary>{wanted.value === NO_FILTER ? 'Show only some' : 'Only some are shown'}</summary>
+      <summary>{wanted.value === NO_FILTER ? 'Filter' : 'Filter (active)'}</summary>
       <div>
         <label>
-          <span>By</span>
+          <span>Author</span>
           <input
             type="search"
-            placeholder="anybody"
+            placeholder="any"
             onChange={({ currentTarget }) => want({ author: currentTarget.value })}
           />
         </label>
         <label>
-          <span>What</span>
+          <span>Action</span>
           <Select
-            options={['anything', ...ACTIONS]}
+            options={['any', ...ACTIONS]}
             onChoice={(place) => want({ action: ACTIONS[place - 1] ?? null })}
           />
         </label>

@@ -54,13 +54,15 @@ export function KeyView({
       <Problem text={problem.value} />
       {found === undefined ? null : found === null ? (
         <Help>
-          {then === 0 ? 'There is no such key now. Its history may have it.' : 'There was no such key then.'}
+          {then === 0
+            ? 'This key does not exist. It may be in the history.'
+            : 'This key did not exist at that revision.'}
         </Help>
       ) : (
         <Help>
           {size(found.value.length)} · revision {count(found.modRevision)} · written{' '}
           {plural(found.version, 'time')}
-          {found.lease && ` · ends with lease ${found.lease}`}
+          {found.lease && ` · expires with lease ${found.lease}`}
         </Help>
       )}
       {isEditing.value && found !== undefined ? (
@@ -78,7 +80,7 @@ export function KeyView({
           {found ? <ValueView value={found.value} /> : null}
           {then === 0 && found !== undefined && mayWrite(name) && (
             <div class="actions">
-              <Button onClick={setting(isEditing, true)}>{found === null ? 'Create it' : 'Edit'}</Button>
+              <Button onClick={setting(isEditing, true)}>{found === null ? 'Create' : 'Edit'}</Button>
               {found !== null && <Command text={`kvctl get ${quoted(name)}`} />}
             </div>
           )}
@@ -138,7 +140,7 @@ function ValueView({ value }: { readonly value: Bytes }) {
       <>
         <Verbatim>{hexLines(value)}</Verbatim>
         <Help>
-          {size(value.length)} that are no text. {save}
+          {size(value.length)} of binary data. {save}
         </Help>
       </>
     );
@@ -148,8 +150,8 @@ function ValueView({ value }: { readonly value: Bytes }) {
       <Text text={isLong ? text.slice(0, SHOWN_MAX) : text} />
       {isLong && (
         <Help>
-          The first part of {size(value.length)}. <Button onClick={setting(isWhole, true)}>Show all</Button>{' '}
-          {save}
+          Showing the beginning of {size(value.length)}.{' '}
+          <Button onClick={setting(isWhole, true)}>Show all</Button> {save}
         </Help>
       )}
     </>
@@ -172,7 +174,7 @@ function Text({ text }: { readonly text: string }) {
             ))}
       </Verbatim>
       <Button class="quiet small" onClick={setting(isRaw, !isRaw.value)}>
-        {isRaw.value ? 'Laid out' : 'As it is stored'}
+        {isRaw.value ? 'Formatted' : 'Raw'}
       </Button>
     </>
   );

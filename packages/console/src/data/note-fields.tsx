@@ -10,12 +10,12 @@ export function NoteFields({ reason }: { readonly reason: Signal<string> }) {
     <>
       {tokenName.value === undefined && (
         <label class="reason">
-          <span>Your name, for the history</span>
+          <span>Your name, recorded in the history</span>
           <Field autocomplete="name" text={author} />
         </label>
       )}
       <label class="reason">
-        <span>Why? The history will say so.</span>
+        <span>Reason, recorded in the history</span>
         <Field text={reason} />
       </label>
     </>

@@ -46,7 +46,7 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
     revision,
   };
   const { isBusy, problem, run } = useAsyncTask((error) => {
-    if (isRefusal(error, 404)) return 'This replica is of a release that cannot put keys back.';
+    if (isRefusal(error, 404)) return 'The version of this replica does not support restoring keys.';
     if (!isRefusal(error, 'KVD_TOO_LARGE')) return errorMessageOf(error);
     isLarge.value = true;
     return '';
@@ -80,7 +80,7 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
     <Form class="restore" onSend={() => run(restore)}>
       {ranges.length >= 2 && (
         <label class="reason">
-          <span>What? Later changes to it are undone, too.</span>
+          <span>Keys to restore. Later changes to them are also undone.</span>
           <Select options={ranges.map(nameOf)} onChoice={(place) => (chosen.value = place)} />
         </label>
       )}
@@ -88,7 +88,7 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
       {plan.value !== null && (
         <>
           <p>
-            As it was at revision {revision}: {totalsOf(plan.value)}.
+            Restore to revision {revision}: {totalsOf(plan.value)}.
           </p>
           <ul>
             {changes.slice(0, LISTED).map((line) => (
@@ -100,13 +100,13 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
           <OtherKeys count={changes.length - LISTED} />
           {isInParts && (
             <p>
-              This is too much for one transaction, so it takes several: others may see a part of it
-              meanwhile.
+              This is too large for one transaction, so it will use several. Other clients may see a partial
+              restore in the meantime.
             </p>
           )}
           <NoteFields reason={reason} />
-          <button type="submit" class="main" disabled={changes.length === 0 || isBusy.value}>
-            {isBusy.value ? 'Putting back…' : 'Put back'}
+          <button type="submit" class="primary" disabled={changes.length === 0 || isBusy.value}>
+            {isBusy.value ? 'Restoring…' : 'Restore'}
           </button>
         </>
       )}
@@ -122,7 +122,7 @@ function nameOf({ by, name }: Range): string {
 function totalsOf(lines: readonly object[]): string {
   const totals = lines.find((line): line is Totals => 'put' in line && 'deleted' in line);
   if (totals === undefined) return plural(lines.length, 'change');
-  return `${plural(totals.put, 'key')} put, ${totals.deleted} deleted, ${totals.same} stay as they are`;
+  return `${plural(totals.put, 'key')} put, ${totals.deleted} deleted, ${totals.same} unchanged`;
 }
 
 function whatOf(line: object): string {

@@ -27,7 +27,7 @@ export function SearchView({ at, text, back }: FolderSide & { readonly text: Byt
 
   const scanned = useSignal(0);
   const { isBusy, problem, run, stop } = useAsyncTask((error) =>
-    isRefusal(error, 404) ? 'This replica is of a release that cannot search.' : errorMessageOf(error),
+    isRefusal(error, 404) ? 'The version of this replica does not support search.' : errorMessageOf(error),
   );
   /** A request ends after a bounded amount of work, with or without a hit. */
   const fetchHits = async (from: Bytes, limit: number, signal: AbortSignal): Promise<void> => {
@@ -58,7 +58,7 @@ export function SearchView({ at, text, back }: FolderSide & { readonly text: Byt
   return (
     <article class="search">
       <SideTitle back={back}>Search {at === '' ? 'everywhere' : `in ${shown(at)}`}</SideTitle>
-      <Form class="jump" onSend={() => go('data', { at, show: 'find', find: bytesOf(typed.value) })}>
+      <Form class="search-form" onSend={() => go('data', { at, show: 'find', find: bytesOf(typed.value) })}>
         <Field
           type="search"
           autofocus
@@ -66,7 +66,7 @@ export function SearchView({ at, text, back }: FolderSide & { readonly text: Byt
           placeholder="Words in keys and values"
           text={typed}
         />
-        <button type="submit" class="main">
+        <button type="submit" class="primary">
           Search
         </button>
       </Form>
@@ -91,8 +91,8 @@ export function SearchView({ at, text, back }: FolderSide & { readonly text: Byt
           Stop
         </Button>
       ) : (
-        <Button key="on" onClick={search}>
-          Search on
+        <Button key="continue" onClick={search}>
+          Continue searching
         </Button>
       )}
     </article>

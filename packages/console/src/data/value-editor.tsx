@@ -36,8 +36,8 @@ export function Editor({ text }: { readonly text: Signal<string> }) {
           </label>
           <input
             type="search"
-            aria-label="Go to the part with"
-            placeholder="Go to the part with…"
+            aria-label="Find the part containing"
+            placeholder="Find the part containing…"
             onInput={({ currentTarget }) => (partIndex.value = find(currentTarget.value))}
           />
         </div>

@@ -11,23 +11,26 @@ type FaultButton = readonly [fault: Fault, title: string, help: string];
 
 const FAULTS: Readonly<Record<string, readonly FaultButton[]>> = {
   running: [
-    ['kill', 'Kill', 'End its process at once, as when the power fails'],
-    ['pause', 'Pause', 'Let its process stand still, as on a machine that hangs'],
-    ['cut-off', 'Cut off', 'Cut its connections to the other replicas'],
-    ['wipe', 'Wipe', 'End its process and remove its disk'],
+    ['kill', 'Kill', 'Kill the process immediately (SIGKILL)'],
+    ['pause', 'Pause', 'Suspend the process, as on a machine that hangs'],
+    ['cut-off', 'Isolate', 'Partition this replica from the others'],
+    ['wipe', 'Wipe', 'Kill the process and delete its data'],
   ],
-  stopped: [['restart', 'Start again', 'Start its process']],
+  stopped: [['restart', 'Restart', 'Start the process']],
   paused: [
-    ['resume', 'Go on', 'Let its process go on'],
-    ['kill', 'Kill', 'End its process'],
+    ['resume', 'Resume', 'Resume the process'],
+    ['kill', 'Kill', 'Kill the process'],
   ],
-  'cut-off': [['reconnect', 'Reconnect', 'Let it reach the others again']],
+  'cut-off': [['reconnect', 'Reconnect', 'Heal the partition']],
 };
 
 const ROLES: readonly (readonly [string, string])[] = [
-  ['proposer', 'The part that leads: without it, the replica cannot propose changes.'],
-  ['acceptor', 'The part that votes: without it, the replica writes no changes to its disk.'],
-  ['learner', 'The part that finds out what is chosen: without it, the replica shows old data.'],
+  ['proposer', 'The Paxos role that leads. Without it, the replica cannot propose values.'],
+  ['acceptor', 'The Paxos role that votes. Without it, the replica accepts no values.'],
+  [
+    'learner',
+    'The Paxos role that learns which values are chosen. Without it, the data of the replica becomes stale.',
+  ],
 ];
 const SLOW_MS = 500;
 /** The replicas whose disks this page has slowed down. */
@@ -48,7 +51,7 @@ export function FaultButtons({ id }: { readonly id: number }) {
     run(() => injectFault({ ...request, replica: id }).finally(onEnd));
   };
   return (
-    <footer class="break">
+    <footer class="fault-buttons">
       {(FAULTS[state] ?? []).map(([fault, title, help]) => (
         <Button
           key={fault}
@@ -65,14 +68,14 @@ export function FaultButtons({ id }: { readonly id: number }) {
         </Button>
       ))}
       {isWiping.value && state === 'running' && (
-        <p class="sure">
+        <p class="confirmation">
           {wipeWarning(id)}{' '}
           <Button
             class="danger"
-            aria-label={`Remove its disk: replica ${id}`}
+            aria-label={`Delete its data: replica ${id}`}
             onClick={() => act({ do: 'wipe' })}
           >
-            Remove its disk
+            Delete its data
           </Button>
         </p>
       )}
@@ -89,8 +92,8 @@ function wipeWarning(id: number): string {
     return voter.id !== id && other?.silent === false && other.last.status?.role !== 'learner';
   });
   return whole.length > voters.value.length / 2
-    ? 'It will get its data back from the others when it starts again.'
-    : 'Then too few have their data, and this cluster cannot go on, not even after a new start. Bring the others back first.';
+    ? 'It will recover its data from the other replicas when it restarts.'
+    : 'Too few replicas would have their data, and the cluster could not recover, even after a restart. Restore the other replicas first.';
 }
 
 /** Injects faults into one Paxos role of a replica, or into its disk. */
@@ -104,15 +107,15 @@ function ComponentFaults({ id, act }: { readonly id: number; readonly act: Injec
     });
   return (
     <details>
-      <summary>Parts of it</summary>
+      <summary>Component faults</summary>
       <ul>
         <li>
-          <Term help="Each write takes half a second longer.">slow disk</Term>
+          <Term help="Adds 500 ms to each disk write.">slow disk</Term>
           <Button
-            aria-label={`${isSlow ? 'End that' : 'Slow it down'}: the disk of replica ${id}`}
+            aria-label={`${isSlow ? 'Restore' : 'Slow down'}: the disk of replica ${id}`}
             onClick={toggleSlowDisk}
           >
-            {isSlow ? 'End that' : 'Slow it down'}
+            {isSlow ? 'Restore' : 'Slow down'}
           </Button>
         </li>
         {ROLES.map(([role, help]) => {
@@ -121,10 +124,10 @@ function ComponentFaults({ id, act }: { readonly id: number; readonly act: Injec
             <li key={role}>
               <Term help={help}>{role}</Term>
               <Button
-                aria-label={`${isDown ? 'Bring back' : 'Kill'} the ${role} of replica ${id}`}
+                aria-label={`${isDown ? 'Restore' : 'Kill'} the ${role} of replica ${id}`}
                 onClick={() => act({ do: isDown ? 'restore-role' : 'kill-role', role })}
               >
-                {isDown ? 'Bring back' : 'Kill'}
+                {isDown ? 'Restore' : 'Kill'}
               </Button>
             </li>
           );

@@ -38,16 +38,16 @@ export function PartitionButtons({ ids }: { readonly ids: readonly number[] }) {
         <b>Cut a link</b>
         {ids.flatMap((a) => ids.filter((b) => a < b).map((b) => button(`${a} – ${b}`, [[a], [b]])))}
       </div>
-      <div role="group" aria-label="Cut a group off for 30 s">
-        <b>Cut a group</b>
+      <div role="group" aria-label="Isolate a group for 30 s">
+        <b>Isolate a group</b>
         {ids.map((id) => (
           <label key={id}>
             <input type="checkbox" checked={chosen.includes(id)} onChange={() => toggle(id)} /> {id}
           </label>
         ))}
-        {button('Cut off from the others', [chosen, others])}
+        {button('Partition from the others', [chosen, others])}
       </div>
-      <Help>What is cut here mends after 30 s, also when this page is closed.</Help>
+      <Help>Partitions heal after 30 s, even if this page is closed.</Help>
       <Problem text={problem.value} />
     </>
   );
@@ -66,11 +66,11 @@ export function ActivePartitions() {
   if (!isAny || members.value.length === 0) return null;
   const seconds = Math.ceil(Math.max(...cuts.map(({ endsInMs }) => endsInMs)) / 1000);
   return (
-    <p class="cuts-now">
-      <span role="status">Cut: {cuts.map(({ between: [a, b] }) => `${a} – ${b}`).join(', ')}.</span> It mends
-      in {seconds} s.{' '}
+    <p class="callout">
+      <span role="status">Partitioned: {cuts.map(({ between: [a, b] }) => `${a} – ${b}`).join(', ')}.</span>{' '}
+      The partition heals in {seconds} s.{' '}
       <Button disabled={isBusy.value} onClick={() => run(() => injectFault({ do: 'mend' }))}>
-        Mend it now
+        Heal now
       </Button>
       <Problem text={problem.value} />
     </p>

@@ -16,7 +16,7 @@ const LETTER_MS = 45;
 
 export function LearnView() {
   const { problem, run } = useAsyncTask(
-    () => 'The lessons could not be fetched. Load the page again when the replica answers.',
+    () => 'Cannot load the lessons. Reload the page when the replica is reachable.',
   );
   useEffect(() => run(loadLessons), []);
   const all = lessons.value;
@@ -29,8 +29,8 @@ export function LearnView() {
       <header class="title">
         <h1>Learn Paxos</h1>
         <Help>
-          Three replicas keep the same log, although machines die and networks fail. Paxos is how they agree.
-          Each lesson breaks something, and asks you what must happen next.
+          Paxos lets three replicas keep the same log, even when machines crash and networks fail. Each lesson
+          injects a fault and asks you what must happen next.
         </Help>
       </header>
       <ol class="lessons">
@@ -42,18 +42,18 @@ export function LearnView() {
                 <strong>{title}</strong>
                 <span>{about}</span>
               </span>
-              <small>{moments.length} moments</small>
+              <small>{moments.length} steps</small>
             </a>
           </li>
         ))}
       </ol>
       <p>
-        Then try it yourself: in the <a href="/console/playground.html">playground</a> you hold back messages,
-        kill replicas, and switch off the rules one by one.
+        Then try it yourself: in the <a href="/console/playground.html">playground</a> you can delay messages,
+        kill replicas, and disable the safety rules one at a time.
       </p>
       <Help>
-        Nothing here is made up: kvd's own code has played it on simulated machines, and each sentence was
-        checked against what it did.
+        Each lesson was recorded by running kvd's own code in the simulator, and each statement was verified
+        against that run.
       </Help>
     </div>
   );
@@ -99,8 +99,8 @@ function LessonView({ lesson: { name, title, about, moments }, next }: LessonVie
         <a href={hrefOf('learn')}>All lessons</a>
         <Help>{about}</Help>
       </header>
-      <div class="player" role="group" aria-label="Moments">
-        <StepButtons player={player} back="The moment before" on="The next moment" />
+      <div class="player" role="group" aria-label="Steps">
+        <StepButtons player={player} back="Previous step" on="Next step" />
         {jump('Next election', 'isElection')}
         {jump('Next fault', 'isFault')}
         <span class="help">
@@ -138,7 +138,11 @@ function LessonView({ lesson: { name, title, about, moments }, next }: LessonVie
 function Verdict({ question, choice }: { readonly question: Question; readonly choice: number | undefined }) {
   const { answers, right, fails } = question;
   const [kind, words] =
-    choice === undefined ? ['', 'The answer is:'] : choice === right ? ['right', 'Right:'] : ['wrong', 'No.'];
+    choice === undefined
+      ? ['', 'The answer is:']
+      : choice === right
+        ? ['right', 'Correct:']
+        : ['wrong', 'Incorrect.'];
   return (
     <p class={`solution ${kind}`}>
       <b>{words}</b> {kind === 'wrong' && `${fails[choice ?? 0]} The answer is: `}

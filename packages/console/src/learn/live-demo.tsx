@@ -14,10 +14,10 @@ export function TryLive({ lesson }: { readonly lesson: string }) {
   if (local.value === null) return null;
   const demo = liveDemos()[lesson];
   return (
-    <section class="try-live" aria-label="On this cluster">
-      <h2>The same on this cluster</h2>
+    <section class="live-demo" aria-label="On this cluster">
+      <h2>Try it on this cluster</h2>
       {demo === undefined ? (
-        <Help>{LEFT_OUT[lesson] ?? 'Nobody leads at the moment.'}</Help>
+        <Help>{LEFT_OUT[lesson] ?? 'There is currently no leader.'}</Help>
       ) : (
         <p>
           <Button disabled={isBusy.value} onClick={() => run(demo.run)}>
@@ -33,11 +33,12 @@ export function TryLive({ lesson }: { readonly lesson: string }) {
 }
 
 const LEFT_OUT: Readonly<Record<string, string>> = {
-  'lost-promise': 'It cannot be tried here: no replica of this cluster has that bug.',
+  'lost-promise':
+    'This cannot be reproduced here, because the replicas of this cluster do not have that bug.',
   'highest-ballot':
-    'It takes two faults within a millisecond. Try it in the playground, where messages wait for you.',
+    'This requires two faults within a millisecond. Try it in the playground, where you control the delivery of each message.',
   'lost-disk':
-    'On the page Cluster, “Wipe” removes the disk of a replica. “Start again” brings it back without one.',
+    'In the Cluster view, “Wipe” deletes the data of a replica, and “Restart” starts it with an empty disk.',
 };
 
 export interface LiveDemo {
@@ -56,18 +57,18 @@ function liveDemos(): Readonly<Record<string, LiveDemo>> {
   if (leader === 0 || first === 0) return {};
   const cutting = (title: string, sides: Sides): LiveDemo => ({
     title,
-    ending: 'It mends after 30 s.',
+    ending: 'The partition heals after 30 s.',
     run: () => cut(sides),
   });
   return {
-    minority: cutting(`Cut replica ${leader}, the leader, off from the others`, [[leader], others]),
+    minority: cutting(`Partition replica ${leader}, the leader, from the others`, [[leader], others]),
     duel: cutting(
-      'Cut everybody off: afterwards, all want to lead',
+      'Isolate every replica, so that all of them campaign afterward',
       ids.map((id) => [id]),
     ),
     'half-accepted': {
       title: `Kill replica ${leader}, the leader`,
-      ending: '“Start again” on the page Cluster brings it back.',
+      ending: 'Use “Restart” in the Cluster view to start it again.',
       run: () => injectFault({ do: 'kill', replica: leader }),
     },
   };

@@ -3,20 +3,20 @@ import { Arrows, LaneNames } from '../ui/lanes.js';
 import type { LessonMessage, Moment } from './lesson.js';
 
 const MESSAGE_TEXTS: Readonly<Record<string, (message: LessonMessage) => string>> = {
-  prepare: ({ ballot }) => `“Promise me ballot ${ballot}, and tell me what you have accepted.”`,
+  prepare: ({ ballot }) => `“Prepare: promise ballot ${ballot}, and report what you have accepted.”`,
   promise: ({ ballot }) => `“I promise ${ballot}, and this is what I have accepted.”`,
-  nack: () => '“No: I have promised a higher ballot.”',
+  nack: () => '“Rejected: I have promised a higher ballot.”',
   accept: ({ ballot, slot, value }) =>
-    `“Accept ${value === 'empty' ? 'an empty entry' : value} in slot ${slot}, at ballot ${ballot}.”`,
-  accepted: ({ value }) => `“I have ${value === 'empty' ? 'the empty entry' : value} on disk.”`,
+    `“Accept ${value === 'empty' ? 'a no-op' : value} in slot ${slot}, at ballot ${ballot}.”`,
+  accepted: ({ value }) => `“I have ${value === 'empty' ? 'the no-op' : value} on disk.”`,
   chosen: () => '“This is what was chosen.”',
 };
 
 export function Messages({ messages, replicas }: Moment) {
   const ids = replicas.map(({ id }) => id);
   return (
-    <section class="story said" aria-label="Messages">
-      <h2>What they said</h2>
+    <section class="timeline messages" aria-label="Messages">
+      <h2>Messages</h2>
       <LaneNames ids={ids} height={18} baseline={13} />
       <ol>
         {messages.map((message, i) => (
@@ -33,7 +33,7 @@ export function Messages({ messages, replicas }: Moment) {
                     : 'Lost.'}
                 </em>
               )}
-              {message.underWay.length > 0 && <em> Still under way.</em>}
+              {message.underWay.length > 0 && <em> In flight.</em>}
             </p>
           </li>
         ))}
@@ -43,9 +43,9 @@ export function Messages({ messages, replicas }: Moment) {
 }
 
 const ANSWERS: Readonly<Record<string, string>> = {
-  '': 'waits for an answer.',
-  done: 'was told: “It is stored.”',
-  unknown: 'was told: “Nobody knows whether it is stored.”',
+  '': 'is waiting for a response.',
+  done: 'received an acknowledgment.',
+  unknown: 'received an error: the outcome is unknown.',
 };
 
 export function Clients({ clients }: Moment) {
@@ -56,7 +56,7 @@ export function Clients({ clients }: Moment) {
         {clients.map(({ value, replica, answer }) => (
           <li key={value}>
             <Dot value={value} />
-            The client who asked replica {replica} to store {value} {ANSWERS[answer] ?? answer}
+            The client that asked replica {replica} to store {value} {ANSWERS[answer] ?? answer}
           </li>
         ))}
       </ul>
@@ -64,9 +64,9 @@ export function Clients({ clients }: Moment) {
   );
 }
 
-const COLOURS: ReadonlySet<string> = new Set(['blue', 'green', 'orange']);
+const COLORS: ReadonlySet<string> = new Set(['blue', 'green', 'orange']);
 
 /** A dot in the color that a value names, which makes the value easy to follow. Other entries have none. */
 export function Dot({ value }: { readonly value: string }) {
-  return COLOURS.has(value) ? <i class={`dot of-${value}`} aria-hidden="true" /> : null;
+  return COLORS.has(value) ? <i class={`dot of-${value}`} aria-hidden="true" /> : null;
 }

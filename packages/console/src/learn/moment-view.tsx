@@ -3,12 +3,15 @@ import { Term } from '../ui/text.js';
 import type { LessonReplica, LogEntry, Moment } from './lesson.js';
 import { Messages, Clients, Dot } from './moment-messages.js';
 
-const STATES: Readonly<Record<string, string>> = {
-  leads: 'leads',
-  stands: 'stands for election',
-  follows: 'follows',
-  waits: 'knows no leader',
-  down: 'is down',
+/** The labels of the replica states that lessons and the playground record. */
+export const STATE_LABELS: Readonly<Record<string, string>> = {
+  leads: 'leader',
+  stands: 'candidate',
+  follows: 'follower',
+  waits: 'no leader',
+  down: 'down',
+  'is paused': 'paused',
+  'has no vote': 'learner',
 };
 
 interface MomentProps {
@@ -35,14 +38,14 @@ interface DisksProps {
 export function DisksView({ now: { replicas, chosen }, before, title }: DisksProps) {
   return (
     <section aria-label={title ?? 'Disks'}>
-      <h2>{title ?? 'On the disks'}</h2>
+      <h2>{title ?? 'On disk'}</h2>
       <div class="board disks" role="group" aria-label="The logs" tabIndex={0}>
         <table>
           <thead>
             <tr>
               <th scope="col">replica</th>
               <th scope="col">
-                <Term help="The highest ballot that this replica has promised. It accepts nothing at a lower one.">
+                <Term help="The highest ballot that this replica has promised. It rejects all lower ballots.">
                   promise
                 </Term>
               </th>
@@ -84,8 +87,8 @@ function Disk({ replica: { id, state, cutFrom, promised, log }, slots, before }:
     <tr class={state}>
       <th scope="row">
         {id}
-        <small>{STATES[state] ?? state}</small>
-        {cutFrom.length > 0 && <small class="cut">cut off from {cutFrom.join(' and ')}</small>}
+        <small>{STATE_LABELS[state] ?? state}</small>
+        {cutFrom.length > 0 && <small class="cut">partitioned from {cutFrom.join(' and ')}</small>}
       </th>
       <td class={`promise ${before !== undefined && before.promised !== promised ? 'new' : ''}`}>
         <b>{promised === '' ? 'none' : promised}</b>
@@ -109,7 +112,8 @@ function Logged({ value, ballot, isKnown }: LogEntry) {
     <>
       <b>
         <Dot value={value} />
-        {value}
+        {/* The simulator records a no-op as `empty`. */}
+        {value === 'empty' ? 'no-op' : value}
       </b>
       <small>
         {ballot === '' ? 'learned' : `at ${ballot}`}
@@ -122,17 +126,21 @@ function Logged({ value, ballot, isKnown }: LogEntry) {
 function Legend() {
   return (
     <p class="legend">
-      <Term help="A numbered place in the log. All replicas must agree on what is in it.">slot</Term>
-      <Term help="The number of an attempt to lead, such as 2.3: the second attempt, by replica 3. “At 2.3” means: accepted from the leader with that ballot.">
+      <Term help="A position in the replicated log (Raft: log index). All replicas must agree on its value.">
+        slot
+      </Term>
+      <Term help="Numbers one attempt to lead (Raft: term). 2.3 is round 2, by replica 3. “At 2.3” means accepted from the leader with that ballot.">
         ballot
       </Term>
-      <Term help="More than half of the replicas have it on disk, from the same ballot. Nothing may undo it then. ✓: the replica knows that.">
+      <Term help="A majority has accepted it at the same ballot, so it must never change (Raft: committed). ✓ means that the replica knows this.">
         chosen ✓
       </Term>
-      <Term help="An entry without a value. A new leader begins with one where it found nothing, to see that a majority follows it.">
-        empty
+      <Term help="An entry that changes nothing. A new leader proposes one if no value was reported, to confirm that a majority follows it.">
+        no-op
       </Term>
-      <Term help="The list of the replicas that vote. It is in the log, like everything else.">members</Term>
+      <Term help="The cluster configuration: the replicas that vote. It is stored in the log like any other value.">
+        members
+      </Term>
     </p>
   );
 }

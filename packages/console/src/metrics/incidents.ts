@@ -100,22 +100,24 @@ export function told({ what, replica, at, until, leader = 0, why = '', other }: 
   const lasted = until === null ? '' : until - at < 1_000 ? shortTime(until - at) : duration(until - at);
   const because = why === '' ? '' : `, because ${why}`;
   const state = (who: string, how: string): string =>
-    until === null ? `${who} has been ${how} since.` : `${who} was ${how} for ${lasted}.`;
+    until === null ? `${who} has been ${how} since then.` : `${who} was ${how} for ${lasted}.`;
   switch (what) {
     case 'no-leader':
       return until === null
-        ? 'No replica has led since.'
-        : `No replica led for ${lasted}.${leader === 0 ? '' : ` Then replica ${leader} took over${because}.`}`;
+        ? 'There has been no leader since then.'
+        : `There was no leader for ${lasted}.${leader === 0 ? '' : ` Then replica ${leader} became the leader${because}.`}`;
     case 'apart':
       return until === null
-        ? `Replicas ${replica} and ${other} have not heard each other since.`
-        : `Replicas ${replica} and ${other} did not hear each other for ${lasted}.`;
+        ? `Replicas ${replica} and ${other} have been unable to reach each other since then.`
+        : `Replicas ${replica} and ${other} could not reach each other for ${lasted}.`;
     case 'new-leader':
-      return `Replica ${replica} took over${because}.`;
+      return `Replica ${replica} became the leader${because}.`;
     case 'full-disk':
       return state(`The disk of replica ${replica}`, 'full');
     case 'slow-disk':
       return state(`Replica ${replica}`, 'slow');
+    case 'silent':
+      return state(`Replica ${replica}`, 'unreachable');
     case 'started':
       return `Replica ${replica} started.`;
     default:

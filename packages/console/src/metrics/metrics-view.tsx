@@ -43,29 +43,29 @@ export function LastHour() {
   const missing = members.value.filter(({ id }) => !all.some((replica) => replica.id === id));
   const faults = problems.filter(({ what }) => what !== 'started');
   return (
-    <section class="hour" aria-label="The last hour">
+    <section class="metrics" aria-label="The last hour">
       <h2>The last hour</h2>
       {missing.length > 0 && (
         <Help>
-          Without {missing.map(({ id }) => `replica ${id}`).join(' and ')}: the last 15 seconds of what{' '}
-          {missing.length === 1 ? 'it' : 'they'} answered may be missing here.
+          No data from {missing.map(({ id }) => `replica ${id}`).join(' and ')}: the last 15 seconds of{' '}
+          {missing.length === 1 ? 'its' : 'their'} requests may be missing from the charts.
         </Help>
       )}
       {curves.at.length === 0 ? (
-        <Help>The charts begin after 15 seconds.</Help>
+        <Help>The charts appear after 15 seconds.</Help>
       ) : (
         <div class="charts">
           <Chart
-            title="Requests a second"
+            title="Requests per second"
             at={curves.at}
             curves={{ puts: curves.changes, gets: curves.reads, 'of which failed': curves.failed }}
             problems={faults}
             show={(value) => count(value < 10 ? Math.round(value * 10) / 10 : Math.round(value))}
           />
           <Chart
-            title="Time to the answer"
+            title="Latency"
             at={curves.at}
-            curves={{ 'half within': curves.p50, '99 % within': curves.p99 }}
+            curves={{ p50: curves.p50, p99: curves.p99 }}
             problems={faults}
             show={(ms) => (ms === 0 ? '0' : shortTime(ms))}
           />
@@ -93,7 +93,7 @@ function Disks({ all }: { readonly all: readonly ReplicaHour[] }) {
               {Math.round((used / disk.totalBytes) * 100)} % full, {bytes(disk.freeBytes)} free
               {full === null
                 ? ''
-                : `; full on about ${new Date(full).toLocaleDateString([], { dateStyle: 'medium' })}`}
+                : `; projected to be full on ${new Date(full).toLocaleDateString([], { dateStyle: 'medium' })}`}
             </span>
           </li>
         );
@@ -106,8 +106,8 @@ function PastIncidents({ all }: { readonly all: readonly PastProblem[] }) {
   const isWhole = useSignal(false);
   return (
     <>
-      <h3>What went wrong before</h3>
-      <ol class="past">
+      <h3>Past incidents</h3>
+      <ol class="incidents">
         {(isWhole.value ? all : all.slice(0, SHOWN)).map((problem) => (
           <li key={`${problem.what} ${problem.replica} ${problem.at}`}>
             <time dateTime={new Date(problem.at).toISOString()}>{moment(problem.at)}</time>

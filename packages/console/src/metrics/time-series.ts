@@ -11,7 +11,7 @@ export interface ReplicaHour {
     readonly at: number;
     readonly changes: number;
     readonly reads: number;
-    /** Absent: the replica is of an older release. */
+    /** Absent if the replica runs an older release. */
     readonly failed?: number;
     readonly times: readonly number[];
   }[];

@@ -65,7 +65,9 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
           <thead>
             <tr onKeyDown={moveByKey}>
               <th scope="col">
-                <Term help="A numbered place in the log. All replicas agree on what is in it.">slot</Term>
+                <Term help="A position in the replicated log (Raft: log index). All replicas agree on its value.">
+                  slot
+                </Term>
               </th>
               {columns.map((column) => (
                 <th
@@ -106,7 +108,7 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
       </div>
       <Legend />
       {keepAlives !== 0 && (
-        <label class="signs">
+        <label class="keep-alive-toggle">
           <input
             type="checkbox"
             checked={showsAll.value}
@@ -114,7 +116,7 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
               showsAll.value = currentTarget.checked;
             }}
           />{' '}
-          Show also the {plural(keepAlives, 'slot')} in which clients only say that they are there
+          Also show the {plural(keepAlives, 'slot')} with only client keep-alives
         </label>
       )}
       {shown?.type === 'slot' && <SlotTimes board={board} column={shown} rows={rows} />}
@@ -140,14 +142,12 @@ function moveByKey(event: KeyboardEvent): void {
 
 function aboutOf(column: Column): string {
   if (column.type === 'election') return nameOf(column);
-  return column.value === 'noop'
-    ? 'no change'
-    : (column.about[0] ?? valueWord(column.value, column.commands));
+  return column.value === 'noop' ? 'no-op' : (column.about[0] ?? valueWord(column.value, column.commands));
 }
 
 function stateOf({ id, leader, stopped, down }: Row): string {
   if (down.size > 0) return `no ${[...down].join(', ')}`;
-  return stopped ? 'silent' : leader === id ? 'leads' : '';
+  return stopped ? 'unreachable' : leader === id ? 'leader' : '';
 }
 
 interface SlotCellProps {
@@ -160,8 +160,11 @@ function SlotCell({ board, column, id }: SlotCellProps) {
   const cell = column.cells.get(id);
   if (board.isUntold(column, id))
     return (
-      <td class="slot none" title={`Replica ${id} was further, but its report is late, or was lost`}>
-        <b>not told</b>
+      <td
+        class="slot none"
+        title={`Replica ${id} has progressed further, but its report is delayed or was lost`}
+      >
+        <b>not reported</b>
       </td>
     );
   const stage = furthest(cell);
@@ -175,7 +178,7 @@ function SlotCell({ board, column, id }: SlotCellProps) {
         : 'its disk has not finished this write';
   return (
     <td class={`slot ${stage}`} title={onDisk}>
-      <b>{cell[stage] === undefined ? 'waits' : STAGE_WORDS[stage]}</b>
+      <b>{cell[stage] === undefined ? 'waiting' : STAGE_WORDS[stage]}</b>
       <small>{stage === 'accepted' ? 'not on disk' : shortTime(since)}</small>
       <span class="pips" aria-hidden="true">
         {STAGES.map((each) => (
@@ -186,7 +189,7 @@ function SlotCell({ board, column, id }: SlotCellProps) {
   );
 }
 
-const CANDIDATE = { probing: 'asks', preparing: 'stands', won: 'leads', lost: 'gave way' } as const;
+const CANDIDATE = { probing: 'probing', preparing: 'campaigning', won: 'elected', lost: 'lost' } as const;
 
 function ElectionCell({ column, id }: { readonly column: ElectionColumn; readonly id: number }) {
   const promised = column.promises.get(id);
@@ -221,7 +224,7 @@ function Legend() {
       ))}
       <span>
         <i class="promised" />{' '}
-        <Term help="The replica accepts nothing at a lower ballot any more. Whoever has such promises from more than half may lead.">
+        <Term help="The replica will reject all lower ballots. A candidate with promises from a majority becomes the leader.">
           promised
         </Term>
       </span>
@@ -241,16 +244,16 @@ function ElectionStory({ column, voters, leader }: ElectionProps) {
     <section class="details">
       <h2>Election at {clock(at)}</h2>
       <p>
-        Replica {candidate} stood for election{why === '' ? '' : ` because ${why}`}. Its{' '}
-        <Term help="The number of an attempt to lead. It wins by promises of more than half, and not by being higher.">
+        Replica {candidate} campaigned{why === '' ? '' : ` because ${why}`}. Its{' '}
+        <Term help="Numbers one attempt to lead (Raft: term). A ballot wins with promises from a majority, not just by being higher.">
           ballot
         </Term>{' '}
         is {ballot}. {electionStory(column, voters, leader)}
       </p>
       <Help>
-        Who promises ballot {ballot} accepts nothing at a lower one any more, and says what it has accepted so
-        far. Of that, the new leader proposes again in each slot the value with the highest ballot: it may be
-        chosen already.
+        A replica that promises ballot {ballot} rejects all lower ballots, and reports the values that it has
+        accepted. In each slot, the new leader proposes the reported value with the highest ballot, because it
+        may already be chosen.
       </Help>
     </section>
   );
@@ -278,12 +281,12 @@ function SlotTimes({ board, column, rows }: SlotTimesProps) {
       <Help>
         {leader === 0 ? 'First seen' : `Proposed by replica ${leader}`} at {clock(at)}
         {ballot === '' ? '' : `, ballot ${ballot}`}
-        {revision === null ? '' : `, revision ${revision}`}. All took {shortTime(end - at)}.
+        {revision === null ? '' : `, revision ${revision}`}. Total time: {shortTime(end - at)}.
       </Help>
       <div class="times" role="table" aria-label="Times after the proposal">
         {rows.map(({ id }) => {
           const cell = cells.get(id) ?? {};
-          const missing = board.isUntold(column, id) ? 'not told' : '–';
+          const missing = board.isUntold(column, id) ? 'not reported' : '–';
           return (
             <div key={id} role="row">
               <span role="rowheader">Replica {id}</span>

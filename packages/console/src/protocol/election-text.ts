@@ -15,14 +15,14 @@ export function electionStory(
   // restart.
   const promised =
     wonAt !== null && others.length + 1 <= voters / 2
-      ? 'A majority promised to follow; who they were is not known any more.'
+      ? 'A majority promised; which replicas they were is no longer known.'
       : others.length === 0
-        ? 'No promise of another replica is known.'
-        : `${others.length === 1 ? 'Replica' : 'Replicas'} ${others.join(' and ')} promised to follow. With its own promise that is ${others.length + 1} of ${voters}.`;
+        ? 'No promise from another replica has been reported.'
+        : `${others.length === 1 ? 'Replica' : 'Replicas'} ${others.join(' and ')} promised. With its own promise, that makes ${others.length + 1} of ${voters}.`;
   if (wonAt !== null)
-    return `${promised} It leads since ${clock(wonAt)}: the election took ${shortTime(wonAt - at)}.`;
-  if (leader === candidate) return `${promised} It leads now, perhaps by a later attempt.`;
+    return `${promised} It has been the leader since ${clock(wonAt)}: the election took ${shortTime(wonAt - at)}.`;
+  if (leader === candidate) return `${promised} It is now the leader, possibly with a later ballot.`;
   return phase === 'lost' || leader !== 0
-    ? `${promised} It gave way: another one had the promises that it takes to lead.`
-    : `${promised} It has not won yet: that takes the promises of ${Math.floor(voters / 2) + 1} of ${voters}.`;
+    ? `${promised} It lost the election: another candidate received promises from a majority.`
+    : `${promised} It has not won yet: it needs promises from ${Math.floor(voters / 2) + 1} of ${voters}.`;
 }

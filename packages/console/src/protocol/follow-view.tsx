@@ -47,7 +47,7 @@ export function FollowView({ ids, wanted, onClose }: FollowViewProps) {
     return stop;
   }, []);
   return (
-    <section class="follow" aria-label="One request, step by step">
+    <section class="request-trace" aria-label="One request, step by step">
       <header>
         <h2>
           {scenes.value.length === 0 ? 'Waiting for the next put or read…' : 'One request, step by step'}
@@ -58,8 +58,8 @@ export function FollowView({ ids, wanted, onClose }: FollowViewProps) {
       </header>
       {scenes.value.length === 0 ? (
         <Help>
-          Any client will do: this page, kvctl, a program. It is shown slowly, in the order in which it
-          happened.
+          The request can come from any client: this page, kvctl or an application. Its steps are replayed in
+          slow motion, in the order in which they happened.
         </Help>
       ) : (
         <Story scenes={scenes.value} ids={ids} />
@@ -89,7 +89,7 @@ function Story({ scenes, ids }: { readonly scenes: readonly Scene[]; readonly id
   return (
     <>
       <PlayerButtons player={player} />
-      <div class="story">
+      <div class="timeline">
         <LaneNames ids={lanes} height={24} baseline={16} />
         <ol ref={list} tabIndex={0} aria-label="Steps">
           {scenes.slice(0, at).map((scene, i) => (
@@ -98,7 +98,7 @@ function Story({ scenes, ids }: { readonly scenes: readonly Scene[]; readonly id
               <time>{shortTime(scene.step.at - began)}</time>
               <p>
                 {stepSentence(scene.step)}
-                {scene.step.untold === true ? ' What led to it was not told: a report was lost.' : ''}
+                {scene.step.untold === true ? ' Its cause is not shown, because a report was lost.' : ''}
               </p>
             </li>
           ))}

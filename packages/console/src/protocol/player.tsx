@@ -51,13 +51,13 @@ export function StepButtons({ player: { at, last, playing, goesOn, go }, back, o
   };
   return (
     <>
-      <Button title={`${back} (arrow left)`} disabled={at.value === 0} onClick={() => go(at.value - 1)}>
+      <Button title={`${back} (left arrow key)`} disabled={at.value === 0} onClick={() => go(at.value - 1)}>
         ◀ back
       </Button>
-      <Button class="main" onClick={play}>
+      <Button class="primary" onClick={play}>
         {isAtEnd ? 'Play again' : playing.value ? 'Pause' : 'Play'}
       </Button>
-      <Button title={`${on} (arrow right)`} disabled={isAtEnd} onClick={() => go(at.value + 1)}>
+      <Button title={`${on} (right arrow key)`} disabled={isAtEnd} onClick={() => go(at.value + 1)}>
         next ▶
       </Button>
     </>
@@ -79,16 +79,16 @@ export function PlayerButtons({ player }: { readonly player: Player }) {
   };
   return (
     <div class="player" role="group" aria-label="Steps" onKeyDown={onKey}>
-      <Button title="To the beginning" onClick={() => go(0)}>
+      <Button title="First step" onClick={() => go(0)}>
         |◀
       </Button>
-      <StepButtons player={player} back="A step back" on="A step on" />
-      <Button title="To the end" onClick={() => go(last)}>
+      <StepButtons player={player} back="Previous step" on="Next step" />
+      <Button title="Last step" onClick={() => go(last)}>
         ▶|
       </Button>
       <input
         type="range"
-        aria-label="Place in the steps"
+        aria-label="Playback position"
         min={0}
         max={last}
         value={at.value}

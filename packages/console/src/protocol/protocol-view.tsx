@@ -27,7 +27,7 @@ export function ProtocolView() {
       try {
         trace.value = readTrace(await file.text(), file.name);
       } catch (error) {
-        throw new Error(`${file.name} cannot be played: ${errorMessageOf(error)}`);
+        throw new Error(`cannot open ${file.name}: ${errorMessageOf(error)}`);
       }
     });
   };
@@ -45,7 +45,7 @@ export function ProtocolView() {
       )}
       <label class="open-trace">
         <span>
-          Play a trace of the simulator: drop the file here, or choose it.{' '}
+          To replay a simulator trace, drop the file here or select it.{' '}
           <code>kvd-sim --seed N --trace-file FILE</code> writes one.
         </span>
         <input type="file" onChange={({ currentTarget }) => open(currentTarget.files?.[0])} />
@@ -74,25 +74,25 @@ function Live() {
       <header class="title">
         <h1>How the replicas agree</h1>
         <Help>
-          The leader gives each change the next slot of one log. A change is chosen once more than half of the
-          replicas have it on disk.
+          The leader assigns each write to the next slot of the replicated log. A write is chosen once a
+          majority of the replicas have it on disk.
         </Help>
       </header>
       <div class="actions">
         <Button
-          class="main"
+          class="primary"
           disabled={!isListening.value}
-          title={`Stores the time under the key ${DEMO_KEY}, and follows that`}
+          title={`Writes the current time to the key ${DEMO_KEY}, and traces the request`}
           onClick={() => request('PUT')}
         >
-          Put something and follow it
+          Trace a write
         </Button>
         <Button
           disabled={!isListening.value}
-          title={`Reads the key ${DEMO_KEY}, and follows that`}
+          title={`Reads the key ${DEMO_KEY}, and traces the request`}
           onClick={() => request('GET')}
         >
-          Read it and follow
+          Trace a read
         </Button>
         <Button
           onClick={() => {
@@ -100,10 +100,10 @@ function Live() {
             wanted.value = '';
           }}
         >
-          Follow the next put or read
+          Trace the next request
         </Button>
         <Button aria-pressed={isFrozen.value} onClick={setting(isFrozen, !isFrozen.value)}>
-          {isFrozen.value ? 'Go on' : 'Hold the picture'}
+          {isFrozen.value ? 'Unfreeze' : 'Freeze'}
         </Button>
       </div>
       <Problem text={problem.value} />
@@ -113,12 +113,12 @@ function Live() {
       <ActivePartitions />
       <FaultInjectionPanel ids={ids} />
       {board.columns.length === 0 ? (
-        <Empty>Nothing has happened since you look. Put something, and watch.</Empty>
+        <Empty>No activity since this page was opened. Write a key to see the protocol in action.</Empty>
       ) : (
         <BoardView board={board} picked={picked} voters={voters.value.length} version={version.value} />
       )}
       <details onToggle={({ currentTarget }) => (isPictured.value = currentTarget.open)}>
-        <summary>A picture of the latest steps, to save</summary>
+        <summary>Sequence diagram of the latest steps</summary>
         {isPictured.value && <SequenceDiagram ids={ids} steps={[...recent]} />}
       </details>
     </>
@@ -129,8 +129,8 @@ function Live() {
 function FaultInjectionPanel({ ids }: { readonly ids: readonly number[] }) {
   if (local.value === null) return null;
   return (
-    <details class="break-here">
-      <summary>Break something, and watch</summary>
+    <details class="fault-panel">
+      <summary>Inject faults</summary>
       {ids.map((id) => (
         <div key={id} role="group" aria-label={`Replica ${id}`}>
           <b>Replica {id}</b>

@@ -121,14 +121,14 @@ export function SequenceDiagram({
     );
   };
   return (
-    <figure class="picture">
+    <figure class="sequence-diagram">
       <figcaption class="help">
-        Time goes down. A dashed arrow has not arrived.{' '}
+        Time runs downward. A dashed arrow is a message that was not delivered.{' '}
         <a href="#" download="kvd-run.svg" onClick={save}>
           Save as SVG
         </a>
       </figcaption>
-      <div class="board" role="group" aria-label="A picture of the run" tabIndex={0}>
+      <div class="board" role="group" aria-label="Sequence diagram" tabIndex={0}>
         <svg
           ref={svg}
           width={width}

@@ -9,16 +9,16 @@ export const STAGE_WORDS: Readonly<Record<Stage, string>> = {
 };
 
 export const STAGE_HELP: Readonly<Record<Stage, string>> = {
-  accepted: 'The replica took the change, and writes it to its disk.',
-  durable: 'The change is on the disk of this replica. It has told the leader so.',
-  chosen: 'More than half of the replicas have it on disk. Nothing can undo it now.',
-  applied: 'Whoever reads at this replica sees the change.',
+  accepted: 'The replica has accepted the value and is writing it to disk.',
+  durable: 'The value is durable on this replica, which has acknowledged it to the leader.',
+  chosen: 'A majority of the replicas have the value on disk, so it can never change (Raft: committed).',
+  applied: 'Reads on this replica see the change.',
 };
 
 const VALUES: Readonly<Record<string, string>> = {
   batch: 'changes',
-  configuration: 'new members',
-  noop: 'nothing (it fills a gap)',
+  configuration: 'a membership change',
+  noop: 'a no-op',
 };
 
 export function valueWord(value: string, commands: number): string {
@@ -29,14 +29,14 @@ export function valueWord(value: string, commands: number): string {
 
 /** Labels for commands that have no key. */
 const KINDS: Readonly<Record<string, string>> = {
-  'open-session': 'client arrives',
-  'keep-alive': 'client is alive',
-  'close-session': 'client leaves',
-  'lease-grant': 'new lease',
-  'lease-keep-alive': 'lease goes on',
-  'expire-leases': 'leases end',
-  outcome: 'what became of it?',
-  'keyed-outcome': 'what became of it?',
+  'open-session': 'open session',
+  'keep-alive': 'session keep-alive',
+  'close-session': 'close session',
+  'lease-grant': 'grant lease',
+  'lease-keep-alive': 'lease keep-alive',
+  'expire-leases': 'expire leases',
+  outcome: 'outcome query',
+  'keyed-outcome': 'outcome query',
 };
 
 /** The labels of the commands that only keep sessions and leases alive, or remove those that have ended. */
@@ -53,21 +53,21 @@ export function commandWord(kind: string, key?: string | null): string {
 
 /** Descriptions of messages. Messages not listed here are shown by name (WIRE.md). */
 const MESSAGES: Readonly<Record<string, string>> = {
-  probe: 'would you let me lead?',
-  'probe-answer': 'answers whether it would',
-  prepare: 'asks for a promise',
-  promise: 'promises, and says what it has accepted',
-  nack: 'refuses: it has promised more',
-  accept: 'sends a value to accept',
-  accepted: 'says that the value is on its disk',
-  heartbeat: 'says that it leads, and how far the log is chosen',
-  'heartbeat-answer': 'says that it still follows',
-  fetch: 'asks for chosen values that it lacks',
+  probe: 'probes whether it could win an election (pre-vote)',
+  'probe-answer': 'responds to the probe',
+  prepare: 'requests a promise (prepare)',
+  promise: 'promises, and reports its accepted values',
+  nack: 'rejects: it has promised a higher ballot',
+  accept: 'proposes a value (accept)',
+  accepted: 'acknowledges that the value is on its disk',
+  heartbeat: 'sends a heartbeat with the last chosen slot',
+  'heartbeat-answer': 'acknowledges the heartbeat',
+  fetch: 'requests missing chosen values',
   chosen: 'sends chosen values',
-  'take-over': 'asks it to lead',
-  forward: 'passes on the request of a client',
-  'forward-reply': 'answers the request that was passed on',
-  report: 'says how it is',
+  'take-over': 'transfers leadership',
+  forward: 'forwards a client request',
+  'forward-reply': 'responds to the forwarded request',
+  report: 'reports its status',
 };
 
 /** What happened, in a sentence. */
@@ -78,40 +78,40 @@ export function stepSentence(step: Step): string {
     case 'received':
       if (from === 'client') return `A client asks replica ${replica} to ${request(step)}.`;
       return from === 'self'
-        ? `${who} itself wants to ${request(step)}.`
-        : `${who} takes over the request of replica ${from}.`;
+        ? `${who} issues an internal request to ${request(step)}.`
+        : `${who} receives the request forwarded by replica ${from}.`;
     case 'forwarded':
-      return `${who} does not lead, so it passes the request on to replica ${to}.`;
+      return `${who} is not the leader, so it forwards the request to replica ${to}.`;
     case 'read':
       return step.phase === 'asked'
-        ? `${who} asks the others whether it still leads. Otherwise it might show an old value.`
-        : `A majority says yes: what ${who.toLowerCase()} has is the latest.`;
+        ? `${who} starts a read round to confirm that it is still the leader. Otherwise it might return a stale value.`
+        : `A majority confirms, so the state of ${who.toLowerCase()} is up to date.`;
     case 'answered':
-      return step.error ? `${who} answers with ${step.error}.` : `${who} answers.`;
+      return step.error ? `${who} responds with ${step.error}.` : `${who} responds.`;
     case 'proposed':
-      return `${who} leads. It gives ${step.value === 'batch' ? 'the change' : valueWord(step.value ?? '', 0)} slot ${slot} of the log, and sends it to all.`;
+      return `${who} is the leader. It proposes ${step.value === 'batch' ? 'the change' : valueWord(step.value ?? '', 0)} in slot ${slot} to all replicas.`;
     case 'accepted':
-      return `${who} accepts it in slot ${slot}, and begins to write it to its disk.`;
+      return `${who} accepts it in slot ${slot}, and starts writing it to disk.`;
     case 'durable':
       return `Slot ${slot} is on the disk of replica ${replica}.`;
     case 'chosen':
-      return `${who} knows that slot ${slot} is chosen: more than half have it on disk.`;
+      return `${who} knows that slot ${slot} is chosen: a majority has it on disk.`;
     case 'applied':
-      return `${who} applies it: who reads here sees it from now on (revision ${step.revision}).`;
+      return `${who} applies it: reads on this replica now see it (revision ${step.revision}).`;
     case 'probing':
-      return `${who} asks whether the others would let it lead: ${step.why}.`;
+      return `${who} probes whether it could win an election (pre-vote): ${step.why}.`;
     case 'preparing':
-      return `${who} stands for election with ballot ${ballot}.`;
+      return `${who} campaigns with ballot ${ballot}.`;
     case 'promised':
-      return `${who} promises replica ${to} to accept nothing below ballot ${ballot}, and says what it has accepted.`;
+      return `${who} promises replica ${to} to reject ballots below ${ballot}, and reports its accepted values.`;
     case 'leading':
-      return `${who} has the promises of a majority, and leads.`;
+      return `${who} has promises from a majority and becomes the leader.`;
     case 'following':
-      return step.leader === 0 ? `${who} knows of no leader.` : `${who} follows replica ${step.leader}.`;
+      return step.leader === 0 ? `${who} has no leader.` : `${who} follows replica ${step.leader}.`;
     case 'role-killed':
       return `The ${step.role} of replica ${replica} is killed.`;
     case 'role-restored':
-      return `The ${step.role} of replica ${replica} is back.`;
+      return `The ${step.role} of replica ${replica} is restored.`;
     case 'started':
       return `${who} starts.`;
     case 'stopped':
@@ -119,7 +119,9 @@ export function stepSentence(step: Step): string {
     case 'message':
       return messageSentence(step);
     case 'verdict':
-      return step.rule ? `Rule ${step.rule} is broken: ${step.text}` : (step.text ?? 'All rules held.');
+      return step.rule
+        ? `Rule ${step.rule} is violated: ${step.text}`
+        : (step.text ?? 'No rule was violated.');
     default:
       return type;
   }

@@ -36,7 +36,7 @@ export function TraceView({ trace, closes = 'Back to the live cluster', onClose 
     player.go(next);
   };
   return (
-    <section class="trace" aria-label="A trace of the simulator">
+    <section class="trace" aria-label="Simulator trace">
       <header class="title">
         <h1>
           {trace.scenario}, seed {trace.seed}
@@ -47,16 +47,16 @@ export function TraceView({ trace, closes = 'Back to the live cluster', onClose 
       </header>
       <p class={brokenAt === null ? 'help' : 'problem'}>
         {brokenAt === null
-          ? 'All rules held.'
+          ? 'No rule was violated.'
           : stepSentence(steps[brokenAt - 1] ?? { type: 'verdict', at: 0 })}
       </p>
       <PlayerButtons player={player} />
       <div class="actions">
-        <Button onClick={() => toMessage(-1)}>Message before</Button>
+        <Button onClick={() => toMessage(-1)}>Previous message</Button>
         <Button onClick={() => toMessage(1)}>Next message</Button>
         {brokenAt !== null && (
-          <Button class="main" onClick={() => player.go(brokenAt)}>
-            To where the rule broke
+          <Button class="primary" onClick={() => player.go(brokenAt)}>
+            Jump to the violation
           </Button>
         )}
       </div>

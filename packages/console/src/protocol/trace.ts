@@ -22,11 +22,11 @@ export function readTrace(text: string, name: string): Trace {
     } catch {
       // Reported below.
     }
-    throw new Error(`line ${i + 1} is no JSON object`);
+    throw new Error(`line ${i + 1} is not a JSON object`);
   });
   const head = parsed[0] as Partial<Trace & { readonly trace: number }> | undefined;
   if (head?.trace !== 1 || !Array.isArray(head.replicas))
-    throw new Error('the first line does not say that it is a trace of kvd-sim');
+    throw new Error('the first line is not a kvd-sim trace header');
   const steps = parsed.slice(1) as Step[];
   const broken = steps.findIndex(({ type, rule }) => type === 'verdict' && rule);
   return {

@@ -95,7 +95,7 @@ export const problems = computed<readonly Finding[]>(() => {
       {
         severity: 'warning',
         replica: id,
-        sentence: `Replica ${id}, which this page asks, is cut off. So it cannot say how the others are.`,
+        sentence: `This page is connected to replica ${id}, which is partitioned, so the state of the other replicas is unknown.`,
         command: `kvctl cluster reconnect ${id}`,
       },
     ];
@@ -136,7 +136,7 @@ function healthOf({ id, address, silent, last }: Replica): ReplicaHealth {
   return {
     id,
     address,
-    error: silent ? 'nothing is heard of it' : '',
+    error: silent ? 'no reports received' : '',
     status: silent ? {} : { ...last.status },
     load: last.load && { ...last.load },
     process: processOf(id),

@@ -28,7 +28,7 @@ export async function readStatus(withToken: boolean, signal?: AbortSignal): Prom
   const isOther = known.clusterId === undefined ? exposesClusterId : known.clusterId !== clusterId;
   if (clusterId !== '' && isOther) {
     reachability.value = 'foreign';
-    throw new ApiError('KVD_UNREACHABLE', 'another cluster has taken the address of this page', 0);
+    throw new ApiError('KVD_UNREACHABLE', 'a different cluster is now running at this address', 0);
   }
   exposesClusterId ||= known.clusterId !== undefined;
   reachability.value = 'open';

@@ -17,7 +17,7 @@ export async function failOverTo(
   const attempts = others.map(async ({ address }) => {
     const url = `${location.protocol}//${address}`;
     const { ready } = await verifyCluster(url, clusterId);
-    if (requireLeader && !ready) throw new Error('it hears no leader');
+    if (requireLeader && !ready) throw new Error('the replica has no leader');
     return url;
   });
   try {
@@ -38,9 +38,9 @@ async function verifyCluster(url: string, clusterId: string): Promise<Status> {
   const known = await fetchStatus(url, {});
   if (known.clusterId === clusterId) return known;
   if (known.clusterId !== undefined || location.protocol !== 'https:' || token.value === '')
-    throw new Error('another cluster');
+    throw new Error('the replica belongs to a different cluster');
   const authenticated = await fetchStatus(url, { Authorization: `Bearer ${token.value}` });
-  if (authenticated.clusterId !== clusterId) throw new Error('another cluster');
+  if (authenticated.clusterId !== clusterId) throw new Error('the replica belongs to a different cluster');
   return authenticated;
 }
 

@@ -26,7 +26,7 @@ export function onlyKeyOf({ from, to }: Span): Bytes | null {
 export function rangeText(range: Span): string {
   const key = onlyKeyOf(range);
   if (key !== null) return shown(key);
-  return `keys from ${shown(range.from)}${range.to === '' ? ' on' : ` to before ${shown(range.to)}`}`;
+  return `keys from ${shown(range.from)}${range.to === '' ? ' onward' : ` to ${shown(range.to)} (exclusive)`}`;
 }
 
 /** The range of all keys with this prefix. */

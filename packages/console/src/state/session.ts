@@ -109,7 +109,7 @@ export async function begin(): Promise<void> {
   } catch (error) {
     // The token of a user who is logging in must not be sent to another cluster.
     if (reachability.peek() === 'foreign' && session.peek().phase !== 'in') {
-      session.value = { phase: 'token-needed', refusal: `${errorMessageOf(error)}: load the page again` };
+      session.value = { phase: 'token-needed', refusal: `${errorMessageOf(error)}: reload the page` };
       return;
     }
     session.value = isRefusal(error, 401)
@@ -138,7 +138,7 @@ async function findReplica(): Promise<void> {
 function tokenNeeded(): Session {
   return {
     phase: 'token-needed',
-    refusal: token.value === '' ? '' : 'This token is not valid, or has ended.',
+    refusal: token.value === '' ? '' : 'This token is invalid or has expired.',
   };
 }
 

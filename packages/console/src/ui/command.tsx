@@ -12,14 +12,14 @@ export function Command({ text }: { readonly text: string }) {
   const feedback = useSignal('');
   const { start, where, rest } = commandHere(text);
   const copy = async (): Promise<void> => {
-    feedback.value = (await copyText(`${start}${where}${rest}`)) ? 'copied' : 'select it to copy it';
+    feedback.value = (await copyText(`${start}${where}${rest}`)) ? 'copied' : 'select the text to copy it';
     setTimeout(setting(feedback, ''), 1500);
   };
   return (
     <Button class="command" title="Copy this command" onClick={() => void copy()}>
       <code>
         {start}
-        {where !== '' && <span class="where">{where}</span>}
+        {where !== '' && <span class="connection-flags">{where}</span>}
         {rest}
       </code>
       <span aria-live="polite">{feedback.value}</span>

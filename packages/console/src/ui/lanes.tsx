@@ -49,7 +49,7 @@ export function Arrows({ ids, from, to, lost = [], underWay = [] }: ArrowsProps)
     <div class="lanes" aria-hidden="true">
       <svg>
         {ids.map((id) => (
-          <line key={id} class="life" x1={x(id)} x2={x(id)} y1="0" y2="100%" />
+          <line key={id} class="lifeline" x1={x(id)} x2={x(id)} y1="0" y2="100%" />
         ))}
         {to.map((id) => (
           <line key={id} class="arrow" x1={x(from)} x2={reached(id)} y1="50%" y2="50%" />
@@ -63,7 +63,7 @@ export function Arrows({ ids, from, to, lost = [], underWay = [] }: ArrowsProps)
             <circle key={id} class="end" cx={reached(id)} cy="50%" r="4" />
           ),
         )}
-        <circle class="doer" cx={x(from)} cy="50%" r="6" />
+        <circle class="sender" cx={x(from)} cy="50%" r="6" />
       </svg>
     </div>
   );

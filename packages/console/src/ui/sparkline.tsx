@@ -12,7 +12,13 @@ export function Sparkline({ values, top }: { readonly values: readonly number[];
     )
     .join(' ');
   return (
-    <svg class="curve" viewBox={`0 0 ${width} ${height}`} width={width} height={height} aria-hidden="true">
+    <svg
+      class="sparkline"
+      viewBox={`0 0 ${width} ${height}`}
+      width={width}
+      height={height}
+      aria-hidden="true"
+    >
       <polyline points={points} />
     </svg>
   );

@@ -11,7 +11,7 @@ export function Term({ children, help }: { readonly help: string } & Parent) {
   return (
     <span class="term" tabIndex={0} data-help={help}>
       {children}
-      <span class="for-readers">: {help}</span>
+      <span class="visually-hidden">: {help}</span>
     </span>
   );
 }

@@ -17,8 +17,8 @@ export function ThemeButton() {
   return (
     <Button
       class="quiet theme"
-      title={`Use ${other} colours`}
-      aria-label={`Use ${other} colours`}
+      title={`Use ${other} colors`}
+      aria-label={`Use ${other} colors`}
       onClick={setting(theme, other)}
     >
       <svg viewBox="0 0 20 20" width="18" height="18" aria-hidden="true">

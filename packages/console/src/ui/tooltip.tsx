@@ -27,7 +27,7 @@ export function HelpBubble() {
     document.addEventListener('keydown', onKey, { signal });
     document.addEventListener('scroll', hide, { signal, capture: true });
   }, []);
-  return <div class="bubble" ref={bubble} hidden aria-hidden="true" />;
+  return <div class="tooltip" ref={bubble} hidden aria-hidden="true" />;
 }
 
 function placeBubble(bubble: HTMLDivElement, word: HTMLElement, text: string): void {

@@ -26,11 +26,11 @@ export const PROGRAMS: readonly DrillRow[] = [
   {
     name: 'watcher-moves',
     about:
-      'every watcher is cut off and a replica killed, while writes go on; each watcher then continues at another replica: it must see everything that it missed, in order and once',
+      'disconnect all watchers and kill a replica while writes continue: each watcher resumes at another replica, and must see every missed event once and in order',
     inflict: rounds(async (stage) => {
       const { streams, counts } = stage.load;
       const victim = stage.pickOne();
-      stage.inject('all watchers cut off');
+      stage.inject('all watchers disconnected');
       for (const watcher of streams) watcher.cut();
       await stage.kill(victim);
       await stage.leader();
@@ -38,9 +38,9 @@ export const PROGRAMS: readonly DrillRow[] = [
       await stage.cluster.expect(
         MISSED_MS_MAX,
         () => counts.ok >= goal,
-        () => `the clients did not get ${MISSED} operations done in ${MISSED_MS_MAX} ms`,
+        () => `the clients did not complete ${MISSED} operations within ${MISSED_MS_MAX} ms`,
       );
-      stage.inject('watchers go on, each at another replica');
+      stage.inject('watchers resume, each at another replica');
       for (const watcher of streams) watcher.goOn();
       await stage.startAgain(victim);
       await stage.pause(100, 500);
@@ -54,7 +54,7 @@ export const PROGRAMS: readonly DrillRow[] = [
   {
     name: 'lock-holder-paused',
     about:
-      'SIGSTOP to the holder of a lock until the next process has it, then SIGCONT: its late writes are refused, and never do two processes write through the lock',
+      'SIGSTOP to the holder of a lock until the next process has it, then SIGCONT: its late writes are refused, and two processes never write under the lock at the same time',
     replicas: 3,
     async inflict(stage) {
       let owner = new Holder('A', stage);
@@ -68,13 +68,13 @@ export const PROGRAMS: readonly DrillRow[] = [
           stage.inject(`holder ${owner.name}, which has the lock, paused`);
           owner.child.kill('SIGSTOP');
           await next.writes();
-          stage.inject(`holder ${owner.name} goes on; holder ${next.name} has the lock`);
+          stage.inject(`holder ${owner.name} resumed; holder ${next.name} has the lock`);
           owner.child.kill('SIGCONT');
           const { code, accepted } = await owner.refusal();
-          const detail = `${code}; the cluster ${accepted ? 'ACCEPTED' : 'refused'} what holder ${owner.name} sent anyway`;
+          const detail = `${code}; the cluster ${accepted ? 'ACCEPTED' : 'refused'} the write that holder ${owner.name} sent after losing the lock`;
           stage.check('the paused holder is refused', code === 'KVD_LOCK_LOST' && !accepted, detail);
           await next.writes();
-          stage.check('the next holder is not', true, `holder ${next.name} goes on writing`);
+          stage.check('the next holder is not', true, `holder ${next.name} keeps writing`);
           [owner, next] = [next, owner];
         });
       } finally {
@@ -88,7 +88,7 @@ export const PROGRAMS: readonly DrillRow[] = [
         GUARDED,
       );
       const detail =
-        wrong ?? `${writes} writes with ${tokens} tokens, each by whoever was first in the queue then`;
+        wrong ?? `${writes} writes with ${tokens} tokens, each by the holder of the lock at that time`;
       stage.check('only the holder of the lock writes', wrong === null && tokens > 1, detail);
     },
   },
@@ -152,7 +152,7 @@ class Holder {
 
   private until(what: string, predicate: () => boolean): Promise<void> {
     return this.stage.until(`holder ${this.name} ${what}`, () => {
-      if (!this.child.connected) throw new Error(`holder ${this.name} ended by itself`);
+      if (!this.child.connected) throw new Error(`holder ${this.name} exited unexpectedly`);
       return predicate();
     });
   }

@@ -23,7 +23,7 @@ export const CLOCKS: readonly DrillRow[] = [
   {
     name: 'clock-jump',
     about:
-      'the wall clocks of the leader and of others jump by hours, forward and back: no session and no lease ends early, and a lease that nobody renews ends in time',
+      'the wall clocks of the leader and of others jump by hours, forward and back: no session or lease expires early, and a lease that is not renewed expires on time',
     prepare(stage) {
       // A URL contains no spaces, at which NODE_OPTIONS would be split.
       const preload = `--import=${new URL('../subprocess/shifted-clock.js', import.meta.url).href}`;
@@ -50,7 +50,7 @@ export const CLOCKS: readonly DrillRow[] = [
         stage.inject(`the clock of replica ${leader} jumps back to two hours ago`);
         setClocks(stage, [leader], -2 * HOUR_MS);
         await checkExpiry(stage, lease);
-        stage.inject('all clocks are right again');
+        stage.inject('all clocks reset');
         setClocks(stage, stage.ids, 0);
         await stage.pause(100, 400);
       }),
@@ -143,14 +143,18 @@ async function checkExpiry(stage: Stage, { heldFromMs, deletions }: Lease): Prom
   );
   const [first, second] = deletions;
   if (first === undefined)
-    return stage.check(name, false, `not ended ${LATE_MS_MAX} ms after its ${LEASE_MS} ms were over`);
+    return stage.check(
+      name,
+      false,
+      `not expired ${LATE_MS_MAX} ms after the end of its TTL of ${LEASE_MS} ms`,
+    );
   const livedMs = Math.round(first.atMs - heldFromMs);
   const isTogether = first.revision === second?.revision;
   const how = isTogether ? 'one revision' : 'different revisions';
   stage.check(
     name,
     livedMs >= LEASE_MS - TICK_MS && isTogether,
-    `a lease of ${LEASE_MS} ms ended ${livedMs} ms after it was kept alive last, its keys in ${how}`,
+    `a lease of ${LEASE_MS} ms expired ${livedMs} ms after its last keep-alive, and its keys were deleted in ${how}`,
   );
 }
 

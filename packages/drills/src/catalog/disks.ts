@@ -41,7 +41,7 @@ export const DISKS: readonly DrillRow[] = [
       await becomesLearner(stage, victim, before);
       await lacksItsVote(stage, victim);
       await waitsForReadmit(stage, victim);
-      stage.inject(`replica ${victim} is admitted again`);
+      stage.inject(`replica ${victim} is readmitted`);
       await changeMembers(stage, { type: 'readmit', replicaId: victim });
       await votesAgain(stage, victim, before);
       await stage.rest();
@@ -50,7 +50,7 @@ export const DISKS: readonly DrillRow[] = [
   {
     name: 'lose-disks',
     about:
-      'kill -9 of a replica, and its data removed, then the same with another one and with the leader: each is readmitted by itself',
+      'kill -9 of a replica, and its data removed, then the same with another one and with the leader: each is readmitted automatically',
     inflict: rounds(async (stage) => {
       const loseDisk = async (id: number): Promise<void> => {
         const before = await wipe(stage, id);
@@ -65,7 +65,7 @@ export const DISKS: readonly DrillRow[] = [
   {
     name: 'flip-bits',
     about:
-      'kill -9 of a replica, and bits flipped in its state, then in its log: it notices both, rebuilds its state, and is readmitted after the loss of its log',
+      'kill -9 of a replica, and bits flipped in its state, then in its log: it detects both, rebuilds its state, and is readmitted after the loss of its log',
     async inflict(stage) {
       const victim = stage.pickOne();
       const before = await incarnationOf(stage, victim);
@@ -80,24 +80,24 @@ export const DISKS: readonly DrillRow[] = [
       stage.check(
         'the damage was noticed',
         noticed,
-        noticed ? 'the damaged directory was set aside' : 'the log does not mention it',
+        noticed ? 'the damaged directory was quarantined' : 'the log does not mention it',
       );
       await stage.rest();
     },
   },
   {
     name: 'disk-full',
-    about: `the disk of one replica (a ${SMALL_DISK_MB} MiB tmpfs) is filled and cleared again: it says so, does not vote meanwhile, and recovers by itself`,
+    about: `the disk of one replica (a ${SMALL_DISK_MB} MiB tmpfs) is filled and cleared again: the replica reports it, stops voting, and recovers automatically`,
     whyNot() {
-      if (process.platform !== 'linux') return 'a small disk can only be made on Linux here';
-      return process.getuid?.() === 0 ? null : 'mounting a small tmpfs takes root';
+      if (process.platform !== 'linux') return 'creating a small disk requires Linux';
+      return process.getuid?.() === 0 ? null : 'mounting a small tmpfs requires root';
     },
     prepare(stage) {
       const victim = stage.pickOne();
       const disk = diskOf(stage);
       mkdirSync(disk);
       if (spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${SMALL_DISK_MB}m`, 'tmpfs', disk]).status !== 0)
-        throw new DrillUnsupportedError('a small tmpfs cannot be mounted here');
+        throw new DrillUnsupportedError('cannot mount a small tmpfs on this machine');
       process.prependOnceListener('exit', () => unmount(stage));
       stage.cluster.homes.set(victim, path.join(disk, `replica-${victim}`));
     },
@@ -106,14 +106,14 @@ export const DISKS: readonly DrillRow[] = [
       const filler = path.join(diskOf(stage), 'filler');
       stage.inject(`the disk of replica ${victim} fills up`);
       // Fill repeatedly: the replica first releases its reserve, and may free more space.
-      await stage.until(`replica ${victim} says that its log has no room`, async () => {
+      await stage.until(`replica ${victim} reports that its disk is full`, async () => {
         fill(filler);
         await writeLarge(stage, victim);
         return stage.cluster.areAll(({ role }) => role === 'stopped', [victim]);
       });
-      stage.check('it says that its disk is full', true, `replica ${victim} votes on nothing`);
+      stage.check('it says that its disk is full', true, `replica ${victim} has stopped voting`);
       await stage.pause(400, 1_000);
-      stage.inject(`the disk of replica ${victim} has room again`);
+      stage.inject(`the disk of replica ${victim} has free space again`);
       rmSync(filler);
       await stage.untilState(victim, 'votes again', ({ role, ready }) => ready && role !== 'stopped');
       stage.check('it came back by itself', true, `replica ${victim} votes again`);
@@ -142,7 +142,7 @@ async function becomesLearner(stage: Stage, id: number, before: string): Promise
   stage.check(
     'it knows that its disk is lost',
     isAnother,
-    `replica ${id} is a learner and another incarnation`,
+    `replica ${id} is a learner with a new incarnation`,
   );
   const goal = Math.max(0, ...(await stage.cluster.states()).map((state) => state.chosenThrough));
   await stage.untilState(id, `has learned ${goal} slots`, (state) => state.appliedThrough >= goal);
@@ -158,7 +158,9 @@ async function becomesLearner(stage: Stage, id: number, before: string): Promise
  */
 async function lacksItsVote(stage: Stage, learner: number): Promise<void> {
   const victims = stage.pick(stage.tolerated, stage.others(learner));
-  stage.inject(`kill -9 of replicas ${victims.join(', ')}: no majority without the wiped one's vote`);
+  stage.inject(
+    `kill -9 of replicas ${victims.join(', ')}: no majority without the vote of the wiped replica`,
+  );
   await stage.cluster.kill(...victims);
   // Responses from before the kill may still arrive.
   await stage.pause(IN_FLIGHT_MS);
@@ -184,13 +186,13 @@ async function waitsForReadmit(stage: Stage, id: number): Promise<void> {
     note = members.find((member) => member.id === id)?.note ?? note;
     return note.includes('member readmit');
   });
-  await stage.cluster.expect(DONE_MS, waits, () => `replica ${id} does not wait to be admitted: ${note}`);
+  await stage.cluster.expect(DONE_MS, waits, () => `replica ${id} is not waiting to be readmitted: ${note}`);
 }
 
 /** Checks that a replica that lost its disk votes again, with an incarnation other than `before`. */
 async function votesAgain(stage: Stage, id: number, before: string): Promise<void> {
   const fromMs = stage.now;
-  let note = 'no answer';
+  let note = 'no response';
   const isVoter = await stage.cluster.waitFor(
     DONE_MS,
     membersCondition(stage, ({ members, done }) => {

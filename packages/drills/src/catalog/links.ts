@@ -20,27 +20,32 @@ export const LINKS: readonly DrillRow[] = [
   {
     name: 'partition-leader',
     about:
-      'the leader is cut off from the others, while clients still reach it: it acknowledges nothing, and the others go on',
+      'the leader is partitioned from the others but still reachable by clients: it acknowledges nothing, and the others elect a new leader',
     links: ['held'],
     inflict: rounds(async (stage) => {
       const victim = await stage.leader();
-      stage.inject(`replica ${victim}, the leader, cut off from the others`);
+      stage.inject(`replica ${victim}, the leader, partitioned from the others`);
       stage.network.part([victim], stage.ids);
       await stage.pause(1_500, 2_500);
       const next = await stage.leader();
-      stage.check('another one leads', next !== victim, `replica ${next} while replica ${victim} is cut off`);
+      stage.check(
+        'another one leads',
+        next !== victim,
+        `replica ${next} while replica ${victim} is partitioned`,
+      );
       stage.heal();
       await stage.pause(300, 800);
     }),
   },
   {
     name: 'partition-halves',
-    about: 'a minority and a majority of the replicas are cut off from each other: only the majority goes on',
+    about:
+      'a minority and a majority of the replicas are partitioned from each other: only the majority makes progress',
     links: ['held'],
     inflict: rounds(async (stage) => {
       const minority = stage.pick(stage.tolerated);
       const majority = stage.others(...minority);
-      stage.inject(`replicas ${minority.join(', ')} parted from ${majority.join(', ')}`);
+      stage.inject(`replicas ${minority.join(', ')} partitioned from ${majority.join(', ')}`);
       stage.network.part(minority, majority);
       await stage.pause(1_200, 2_200);
       stage.heal();
@@ -49,7 +54,7 @@ export const LINKS: readonly DrillRow[] = [
   },
   {
     name: 'one-way-link',
-    about: 'the links of one replica work in one direction only: nobody is blocked',
+    about: 'the links of one replica work in one direction only: the cluster stays available',
     links: ['held'],
     inflict(stage) {
       const { network, ids } = stage;
@@ -59,13 +64,13 @@ export const LINKS: readonly DrillRow[] = [
         const follower = stage.pickOne(leader);
         const kind = turn++ % 3;
         if (kind === 0) {
-          stage.inject(`nothing that replica ${leader}, the leader, says arrives`);
+          stage.inject(`all messages from replica ${leader}, the leader, are blocked`);
           network.set([leader], ids, HELD);
         } else if (kind === 1) {
-          stage.inject(`replica ${leader}, the leader, hears nobody`);
+          stage.inject(`all messages to replica ${leader}, the leader, are blocked`);
           network.set(ids, [leader], HELD);
         } else {
-          stage.inject(`replica ${follower} does not hear replica ${leader}, the leader`);
+          stage.inject(`messages from replica ${leader}, the leader, to replica ${follower} are blocked`);
           network.set([leader], [follower], HELD);
         }
         await stage.pause(1_000, 2_000);
@@ -93,17 +98,17 @@ export const LINKS: readonly DrillRow[] = [
   },
   {
     name: 'slow-link',
-    about: 'messages of the leader are late by up to 150 ms, then those of one replica by half a second',
+    about: 'messages of the leader are delayed by up to 150 ms, then those of one replica by half a second',
     links: ['late'],
     inflict: rounds(async (stage) => {
       const { network, ids } = stage;
       const leader = await stage.leader();
-      stage.inject(`all links of replica ${leader}, the leader, are late by 20 to 150 ms`);
+      stage.inject(`all links of replica ${leader}, the leader, are delayed by 20 to 150 ms`);
       network.part([leader], ids, { type: 'slow', delayMs: 20, jitterMs: 130 });
       await stage.pause(1_000, 2_000);
       network.heal();
       const distant = stage.pickOne();
-      stage.inject(`replica ${distant} is 500 ms away`);
+      stage.inject(`all links of replica ${distant} are delayed by 500 ms`);
       network.part([distant], ids, { type: 'slow', delayMs: 500, jitterMs: 50 });
       await stage.pause(1_000, 2_000);
       stage.heal();
@@ -113,13 +118,13 @@ export const LINKS: readonly DrillRow[] = [
   {
     name: 'narrow-link',
     about:
-      'links carry 2 MB a second, and a client writes 4 MB at once: everything is late, and nothing else happens',
+      'links are limited to 2 MB/s, and a client writes 4 MB at once: operations are delayed, but nothing else goes wrong',
     replicas: 3,
     mayStall: true,
     links: ['late'],
     inflict: (stage) =>
       stage.repeatWithClient('large', LARGE_MS, async (kv) => {
-        stage.inject('all links carry 2 MB a second; 4 MB are written at once');
+        stage.inject('all links are limited to 2 MB/s; 4 MB are written at once');
         stage.network.set(stage.ids, stage.ids, { type: 'narrow', bytesPerS: NARROW_BYTES_PER_S });
         const fromMs = stage.now;
         const puts = Array.from({ length: LARGE_COUNT }, (_, i) =>
@@ -137,8 +142,7 @@ export const LINKS: readonly DrillRow[] = [
   },
   {
     name: 'slow-follower',
-    about:
-      'one follower is paused again and again, as on an overloaded machine: the others do not wait for it',
+    about: 'one follower is paused repeatedly, as on an overloaded machine: the others do not wait for it',
     async inflict(stage) {
       const victim = stage.pickOne(await stage.leader());
       await stage.repeat(async () => {

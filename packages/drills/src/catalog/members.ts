@@ -19,7 +19,7 @@ export const MEMBERS: readonly DrillRow[] = [
   {
     name: 'grow-and-shrink',
     about:
-      'two replicas join, become voters and leave again, one of them perhaps while it leads: nobody should notice',
+      'two replicas join, become voters and leave again, one of them perhaps while it is the leader: the cluster stays available',
     replicas: 3,
     inflict: rounds(async (stage) => {
       const joined: number[] = [];
@@ -33,7 +33,7 @@ export const MEMBERS: readonly DrillRow[] = [
       const [leaving = 0] = stage.pick(1, joined);
       await changeMembers(stage, { type: 'move-leader', replicaId: leaving });
       for (const id of joined) {
-        stage.inject(`replica ${id} is removed${id === leaving ? ', which may lead' : ''}`);
+        stage.inject(`replica ${id} is removed${id === leaving ? ', and may be the leader' : ''}`);
         await remove(stage, id);
       }
       await stage.pause(200, 400);
@@ -42,7 +42,7 @@ export const MEMBERS: readonly DrillRow[] = [
   {
     name: 'replace-all',
     about:
-      'every replica is replaced by a new one, one after the other, the leader too: nobody should notice',
+      'every replica is replaced by a new one, one after the other, the leader too: the cluster stays available',
     replicas: 3,
     inflict: rounds(async (stage) => {
       for (const old of stage.ids) {
@@ -77,7 +77,7 @@ async function remove(stage: Stage, id: number, successor?: number): Promise<voi
 async function joinOne(stage: Stage): Promise<number> {
   const id = await stage.cluster.join();
   const isThere = membersCondition(stage, ({ waiting }) => waiting.some((replica) => replica.id === id));
-  await stage.cluster.expect(DONE_MS, isThere, () => `the leader never heard of replica ${id}`);
+  await stage.cluster.expect(DONE_MS, isThere, () => `replica ${id} never connected to the leader`);
   return id;
 }
 
@@ -106,7 +106,11 @@ export async function changeMembers(stage: Stage, change: MemberChange): Promise
     missing = progress.stage;
     return progress.isDone;
   });
-  await cluster.expect(DONE_MS, isDone, () => `a change is not done after ${DONE_MS} ms: ${missing}`);
+  await cluster.expect(
+    DONE_MS,
+    isDone,
+    () => `the membership change did not complete within ${DONE_MS} ms: ${missing}`,
+  );
 }
 
 /**

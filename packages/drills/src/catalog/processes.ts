@@ -7,7 +7,7 @@ const STOP_MS_MAX = 7_000;
 export const PROCESSES: readonly DrillRow[] = [
   {
     name: 'crash-acceptor',
-    about: 'kill -9 of a replica that does not lead, then restart it: nobody should notice',
+    about: 'kill -9 of a follower, then restart it: the cluster stays available',
     inflict: rounds(async (stage) => {
       const victim = stage.pickOne(await stage.leader());
       await stage.kill(victim);
@@ -18,7 +18,8 @@ export const PROCESSES: readonly DrillRow[] = [
   },
   {
     name: 'crash-leader',
-    about: 'kill -9 of the leader, then restart it once another one leads: the others elect one and go on',
+    about:
+      'kill -9 of the leader, then restart it after the failover: the others elect a new leader and continue',
     inflict: rounds(async (stage) => {
       const victim = await stage.leader();
       await stage.kill(victim);
@@ -63,7 +64,7 @@ export const PROCESSES: readonly DrillRow[] = [
     inflict: rounds(async (stage) => {
       for (const id of stage.ids) {
         const fromMs = stage.now;
-        stage.inject(`replica ${id} asked to stop`);
+        stage.inject(`replica ${id} stopped with SIGTERM`);
         await stage.cluster.stop(id);
         const tookMs = stage.msSince(fromMs);
         const how = stage.cluster.ending(id);
@@ -79,14 +80,14 @@ export const PROCESSES: readonly DrillRow[] = [
   },
   {
     name: 'pause-leader',
-    about: 'SIGSTOP to the leader until another one leads, then SIGCONT: it must not answer with old data',
+    about: 'SIGSTOP to the leader until a new leader is elected, then SIGCONT: it must not serve stale reads',
     inflict: rounds(async (stage) => {
       const victim = await stage.leader();
       stage.inject(`replica ${victim}, the leader, paused`);
       stage.cluster.pause(victim);
       await stage.leader();
       await stage.pause(500, 1_500);
-      stage.inject(`replica ${victim} goes on`);
+      stage.inject(`replica ${victim} resumed`);
       stage.cluster.resume(victim);
       await stage.ready(victim);
       await stage.pause(200, 700);

@@ -9,7 +9,7 @@ const SPARED_MS = 20_000;
 export const PROPOSERS: readonly DrillRow[] = [
   {
     name: 'duelling-proposers',
-    about: 'two of nine replicas compete for leadership again and again: values are still chosen',
+    about: 'two of nine replicas compete for leadership repeatedly: values are still chosen',
     replicas: 9,
     async inflict(stage) {
       /** The counter of the highest ballot that any replica has promised. */
@@ -44,14 +44,14 @@ export const PROPOSERS: readonly DrillRow[] = [
           .map((id) => cluster.log(id))
           .join('')
           .split('"event":"role-killed"').length - 1;
-      stage.inject(`acceptors fail at ${RATE * 100} % a second`);
+      stage.inject(`acceptors fail at ${RATE * 100} % per second`);
       await setAll({ failRate: RATE, intervalMs: CHAOS_MS, downMs: CHAOS_MS, roles: ['acceptor'] });
       await stage.rest();
       // By chance, there may be no acceptor failure for a while.
       await cluster.waitFor(SPARED_MS, () => killed() > 0);
       await setAll({ failRate: 0 });
       const kills = killed();
-      stage.inject(`acceptors fail no more; ${kills} were killed`);
+      stage.inject(`acceptor failures stopped; ${kills} were killed`);
       stage.check('acceptors were killed', kills > 0, `${kills} times`);
       const restored = await cluster.waitFor(RESTORE_MS, () =>
         cluster.areAll(({ down = [] }) => down.length === 0),

@@ -52,13 +52,13 @@ export function difference(
     if (expected === undefined && got === undefined) return null;
     const after = `after revision ${seen.revisions[index - 1] ?? 0}`;
     if (got === undefined)
-      return `${after} it saw nothing more; the history goes on with ${describe(index)}, revision ${expected}`;
+      return `${after} it saw nothing more; the history continues with ${describe(index)}, revision ${expected}`;
     if (expected === undefined || got < expected)
-      return `${after} it saw an event of revision ${got}, which came before or never was`;
+      return `${after} it saw an event of revision ${got}, which is a duplicate or is not in the history`;
     if (got > expected)
       return `${after} it saw revision ${got} and missed ${describe(index)}, revision ${expected}`;
     if (seen.prints[index] !== history.prints[index])
-      return `of revision ${got} it saw something else than ${describe(index)}`;
+      return `at revision ${got} it saw an event other than ${describe(index)}`;
   }
 }
 

@@ -148,7 +148,7 @@ export class DataInvariantChecker {
       this.findSurplus(
         count - open,
         about,
-        `${count} ${what}s were done that no client was told of, but only ${open} have an unknown outcome`,
+        `${count} ${what}s were applied without an acknowledgment, but only ${open} have an unknown outcome`,
       );
     }
     this.compareOperations(operations);
@@ -156,7 +156,10 @@ export class DataInvariantChecker {
     for (const { revision, balances, floor } of audits) {
       const until = this.balancesUntil.get(textOf(balances));
       if (revision > 0 || (until !== undefined && until >= floor)) continue;
-      const when = until === undefined ? 'as they never were' : `as they were through revision ${until}`;
+      const when =
+        until === undefined
+          ? 'in a state that never existed'
+          : `in a stale state, last valid at revision ${until}`;
       this.find('bank', `a scan that began after revision ${floor} found the accounts ${when}`);
     }
     for (const { name, sighting, failure } of this.watchers)
@@ -217,7 +220,7 @@ export class DataInvariantChecker {
       this.findSurplus(
         1,
         'history',
-        `operation ${operation} was done twice, in revisions ${first} and ${this.revision}`,
+        `operation ${operation} was applied twice, in revisions ${first} and ${this.revision}`,
       );
   }
 
@@ -245,7 +248,7 @@ export class DataInvariantChecker {
     const done = [...changes].map((change) => change.join(' ')).join(', ');
     this.find(
       'bank',
-      `the transfer that took revision ${revision} did ${done}; asked for was ${from} ${-amount}, ${to} ${amount}`,
+      `the transfer that took revision ${revision} did ${done}; the request was ${from} ${-amount}, ${to} ${amount}`,
     );
   }
 
@@ -262,7 +265,7 @@ export class DataInvariantChecker {
     else if (reported.sum !== undefined && reported.sum !== value)
       this.find(
         'counter',
-        `an addition was told ${reported.sum}, the history has ${value} at revision ${revision}`,
+        `an addition returned ${reported.sum}, the history has ${value} at revision ${revision}`,
       );
     this.counter = Number(value);
     if (this.counter !== before + 1)

@@ -63,7 +63,7 @@ export class Ledger {
       const { revision } = completion;
       if (revision <= floor)
         this.findings.push(
-          `a transaction that began after revision ${floor} was acknowledged took ${revision}`,
+          `a transaction that began after revision ${floor} was acknowledged took revision ${revision}`,
         );
       this.highest = Math.max(this.highest, revision);
     } else if (completion.outcome === 'fail') this.refused += 1;
@@ -109,7 +109,7 @@ export class Ledger {
       return false;
     }
     if (this.books[call.op].done.has(revision))
-      this.findings.push(`two transactions were told that they took revision ${revision}`);
+      this.findings.push(`two transactions were acknowledged with revision ${revision}`);
     if (call.op === 'add') this.books.add.done.set(revision, result);
     else {
       this.books.transfer.done.set(revision, call);

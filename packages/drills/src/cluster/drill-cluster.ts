@@ -23,7 +23,7 @@ const LOG_TAIL_LINES = 2;
 export interface ReplicaState {
   readonly id: number;
   readonly role: string;
-  /** Missing before the cluster is founded. */
+  /** Absent until the cluster is bootstrapped. */
   readonly clusterId?: string | null;
   readonly leader: number | null;
   /** Its most recently promised ballot, such as `3.1`. */
@@ -57,7 +57,7 @@ export class DrillCluster {
   private readonly asked = new Set<ChildProcess>();
   private readonly paused = new Set<number>();
 
-  /** `port` is that of replica 1. Those of the other founders follow. */
+  /** `port` is that of replica 1. The other initial members use the following ports. */
   constructor(
     readonly dir: string,
     port: number,
@@ -73,7 +73,7 @@ export class DrillCluster {
 
   address(id: number): string {
     const address = this.addresses[id - 1];
-    if (address === undefined) throw new Error(`there never was a replica ${id}`);
+    if (address === undefined) throw new Error(`unknown replica ${id}`);
     return address;
   }
 
@@ -107,7 +107,7 @@ export class DrillCluster {
 
   /** Starts a replica without waiting for it. `dial` is the value of --dial, if any. */
   start(id: number, dial = ''): void {
-    if (this.isRunning(id)) throw new Error(`replica ${id} runs already`);
+    if (this.isRunning(id)) throw new Error(`replica ${id} is already running`);
     const others = this.ids.filter((other) => other !== id).map((other) => this.address(other));
     const peerFlags =
       id <= this.founders
@@ -128,7 +128,7 @@ export class DrillCluster {
     child.on('error', (error) => this.surprises.push(`replica ${id} could not be started: ${error.message}`));
     child.on('exit', () => {
       if (!this.asked.has(child))
-        this.surprises.push(`replica ${id} ended by itself (${this.ending(id)}): ${this.tail(id)}`);
+        this.surprises.push(`replica ${id} exited unexpectedly (${this.ending(id)}): ${this.tail(id)}`);
     });
   }
 
@@ -140,7 +140,7 @@ export class DrillCluster {
   /** How the process of a replica ended, as in `SIGKILL` or `exit 0`. */
   ending(id: number): string {
     const { signalCode, exitCode } = this.child(id);
-    return this.isRunning(id) ? 'still runs' : (signalCode ?? `exit ${exitCode}`);
+    return this.isRunning(id) ? 'still running' : (signalCode ?? `exit ${exitCode}`);
   }
 
   get running(): number[] {

@@ -30,9 +30,9 @@ export const OPEN: LinkCondition = { type: 'open' };
 
 /** The counters that a proxy keeps of the faults it has injected. */
 export const EFFECTS = {
-  held: 'pieces held back',
-  late: 'pieces made late',
-  reset: 'connections ended',
+  held: 'chunks held',
+  late: 'chunks delayed',
+  reset: 'connections reset',
 } as const;
 export type Effect = keyof typeof EFFECTS;
 

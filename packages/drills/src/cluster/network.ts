@@ -9,7 +9,7 @@ export const HELD: LinkCondition = { type: 'held' };
 export class Network {
   private readonly links: { readonly from: number; readonly to: number; readonly proxy: LinkProxy }[] = [];
 
-  /** Opens the links of the founding members. Replicas that join later talk to all directly. */
+  /** Opens the links of the initial members. Replicas that join later talk to all directly. */
   async open(
     founders: readonly number[],
     addressOf: (id: number) => string,
@@ -25,7 +25,7 @@ export class Network {
           });
   }
 
-  /** The value of --dial for a founding member: it reaches the others through their proxies. */
+  /** The value of --dial for an initial member: it reaches the others through their proxies. */
   dialOf(id: number): string {
     return this.links
       .filter(({ from }) => from === id)

@@ -1,6 +1,6 @@
 /**
- * Founds an empty cluster on disk once, as a template. Every drill starts from a copy, which saves the time of
- * founding.
+ * Bootstraps an empty cluster on disk once, as a template. Every drill starts from a copy, which is faster than
+ * bootstrapping again.
  */
 import path from 'node:path';
 import { messageOf, TrialSetupError } from '@kvd/bench';
@@ -16,7 +16,7 @@ export class Templates {
 
   constructor(private readonly dir: string) {}
 
-  /** @throws `TrialSetupError` if the cluster cannot be founded */
+  /** @throws `TrialSetupError` if the cluster cannot be bootstrapped */
   async of(replicas: number): Promise<{ readonly dir: string; readonly port: number }> {
     const dir = path.join(this.dir, `founded-${replicas}`);
     const port = this.ports.get(replicas) ?? (await freePorts(replicas));
@@ -26,7 +26,7 @@ export class Templates {
   }
 }
 
-/** Founds the cluster under the addresses of its members, and stops them. */
+/** Starts all members, waits until they have formed the cluster, and stops them. */
 async function found(cluster: DrillCluster): Promise<void> {
   const { ids } = cluster;
   try {
@@ -34,11 +34,11 @@ async function found(cluster: DrillCluster): Promise<void> {
     await cluster.expect(
       FOUND_MS,
       () => cluster.areAll(({ clusterId, ready }) => Boolean(clusterId) && ready),
-      () => `no cluster was founded within ${FOUND_MS} ms\n${cluster.tails()}`,
+      () => `the cluster did not bootstrap within ${FOUND_MS} ms\n${cluster.tails()}`,
     );
     await Promise.all(ids.map((id) => cluster.stop(id)));
   } catch (error) {
-    throw new TrialSetupError(`no cluster of ${ids.length} could be founded: ${messageOf(error)}`);
+    throw new TrialSetupError(`cannot bootstrap a cluster of ${ids.length} replicas: ${messageOf(error)}`);
   } finally {
     await cluster.close();
   }

@@ -158,7 +158,7 @@ export class Load {
       while (checker.awaitsWatchers && performance.now() < deadlineMs) await sleep(POLL_MS);
       checker.finish(operations);
     } catch (error) {
-      checker.find('history', `it cannot be read: ${messageOf(error)}`);
+      checker.find('history', `cannot be read: ${messageOf(error)}`);
     }
     return checker.report;
   }

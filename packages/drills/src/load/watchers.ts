@@ -27,7 +27,7 @@ export class StreamWatcher {
 
   /** Begins at the replica with the index `home`. */
   constructor(endpoints: readonly string[], home: number) {
-    this.name = `the watcher that began at replica ${home + 1}`;
+    this.name = `the watcher that started at replica ${home + 1}`;
     this.done = this.run(endpoints, home);
   }
 
@@ -129,7 +129,7 @@ export class ClientWatcher {
         const { last } = this.sighting;
         // Every batch names the revision of the one before, to prove that nothing is missing. It must match.
         if (previousRevision !== last)
-          this.failure ??= `a batch says that revision ${previousRevision} came before it, but that was ${last}`;
+          this.failure ??= `a batch has previousRevision ${previousRevision}, but the previous batch ended at revision ${last}`;
         for (const event of events) this.sighting.add(seen(event));
       }
     } catch (error) {

@@ -33,7 +33,7 @@ export class LiveProgress {
     this.lastSeen = { ms: nowMs, successes: ok };
     const { name, durationMs } = this.setting;
     const text =
-      `${name}  ${seconds(nowMs)} of ${seconds(durationMs)}  ${Math.round(perSecond)} a second  ` +
+      `${name}  ${seconds(nowMs)} of ${seconds(durationMs)}  ${Math.round(perSecond)} per second  ` +
       `${ok} acknowledged, ${fail} refused, ${unknown} unknown`;
     this.line(text);
   }

@@ -29,7 +29,7 @@ export function reportPage(results: readonly DrillResult[], madeAt: string): str
     '<html lang="en"><head><meta charset="utf-8">',
     `<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">`,
     `<title>${escapeHtml(title)}</title><style>${STYLE}</style></head><body>`,
-    `<h1>${escapeHtml(title)}</h1><p class="about">Made ${escapeHtml(madeAt)} by <code>kvctl drill run</code>.</p>`,
+    `<h1>${escapeHtml(title)}</h1><p class="about">Generated ${escapeHtml(madeAt)} by <code>kvctl drill run</code>.</p>`,
     summaryTable(results),
     ...results.map(section),
     '</body></html>',
@@ -51,7 +51,7 @@ function summaryTable(results: readonly DrillResult[]): string {
     const name = `<a href="#${escapeHtml(result.name)}">${escapeHtml(result.name)}</a>`;
     return `<tr><td>${name}</td><td>${verdictOf(result)}</td>${each('td', cells)}</tr>`;
   });
-  const heads = ['drill', 'verdict', 'operations', 'acknowledged', 'unknown', 'longest break'];
+  const heads = ['drill', 'verdict', 'operations', 'acknowledged', 'unknown', 'longest gap'];
   return `<table><tr>${each('th', heads)}</tr>${rows.join('')}</table>`;
 }
 
@@ -108,7 +108,7 @@ function chart(result: FinishedDrill): string {
     `<svg class="load" viewBox="0 0 ${WIDTH} ${CHART_HEIGHT + AXIS_HEIGHT}" role="img" aria-label="successes over time">`,
     ...bars,
     ...marks,
-    `<text x="0" y="${CHART_HEIGHT + 14}">0 s; highest bar ${perSecond} successes a second</text>`,
+    `<text x="0" y="${CHART_HEIGHT + 14}">0 s; highest bar ${perSecond} successes per second</text>`,
     `<text x="${WIDTH}" y="${CHART_HEIGHT + 14}" text-anchor="end">${seconds(spanMs)}</text></svg>`,
   ].join('');
 }
@@ -121,13 +121,16 @@ function verdictTable(result: FinishedDrill): string {
       'operations',
       `${report.operations} tried: ${report.acknowledged} acknowledged, ${report.failed} refused, ${report.unknown} unknown`,
     ],
-    ['longest time without a success', `${Math.round(longestGap.ms)} ms, from +${seconds(longestGap.atMs)}`],
+    [
+      'longest time without a successful operation',
+      `${Math.round(longestGap.ms)} ms, from +${seconds(longestGap.atMs)}`,
+    ],
     ['linearizable', `${linearizability.verdict}, ${linearizability.keys} keys`],
     ['lost writes', String(report.lost.count)],
     ['repeated operations', String(report.repeated.count + data.repeated)],
-    ['revisions that do not fit', String(report.revisions.count)],
+    ['inconsistent revisions', String(report.revisions.count)],
     ...dataLines(result),
-    ['state hash of all replicas', stateHash ?? 'they differ, or not all could be asked'],
+    ['state hash of all replicas', stateHash ?? 'the hashes differ, or a replica did not respond'],
     ...checks.map(({ name, ok, detail }): Line => [name, `${ok ? 'yes' : 'NO'}: ${detail}`]),
   ];
   return `<table>${rows.map((row) => `<tr>${each('td', row)}</tr>`).join('')}</table>`;
@@ -135,7 +138,7 @@ function verdictTable(result: FinishedDrill): string {
 
 function findingList(result: FinishedDrill): string {
   const findings = findingsOf(result).slice(0, FINDINGS_SHOWN);
-  return findings.length === 0 ? '' : `<h3>What else is wrong</h3><ul>${each('li', findings)}</ul>`;
+  return findings.length === 0 ? '' : `<h3>Other violations</h3><ul>${each('li', findings)}</ul>`;
 }
 
 /** Puts each text into an element of its own. */

@@ -11,13 +11,13 @@ const VIOLATION_LINES_SHOWN = 24;
 const LABEL_WIDTH = 14;
 /** Longer lines are truncated. The HTML report and the history have them in full. */
 const LINE_CHARACTERS_MAX = 300;
-const COLOURS = { passed: 'green', failed: 'red', skipped: 'yellow' } as const;
+const COLORS = { passed: 'green', failed: 'red', skipped: 'yellow' } as const;
 
-/** `colour` is for terminals. */
-export function resultText(result: DrillResult, colour: boolean): string {
+/** `color` is for terminals. */
+export function resultText(result: DrillResult, color: boolean): string {
   const { name, replicas, clients, seed } = result;
-  if (result.verdict === 'skipped') return `${name}: ${painted('skipped', colour)}  ${result.reason}`;
-  const title = `${name}: ${painted(result.verdict, colour)}  ${replicas} replicas, ${clients} clients, seed ${seed}, ${seconds(result.tookMs)} of load`;
+  if (result.verdict === 'skipped') return `${name}: ${painted('skipped', color)}  ${result.reason}`;
+  const title = `${name}: ${painted(result.verdict, color)}  ${replicas} replicas, ${clients} clients, seed ${seed}, ${seconds(result.tookMs)} of load`;
   return [
     title,
     ...lines(result).map(([label, text]) => `  ${label.padEnd(LABEL_WIDTH)}${clipped(text)}`),
@@ -45,8 +45,8 @@ function lines(result: FinishedDrill): Line[] {
       `${number(operations)} tried: ${number(acknowledged)} acknowledged, ${number(failed)} refused, ${number(unknown)} unknown`,
     ],
     [
-      'longest break',
-      `${Math.round(longestGap.ms)} ms without a success of anybody, at +${seconds(longestGap.atMs)}`,
+      'longest gap',
+      `${Math.round(longestGap.ms)} ms without a successful operation, at +${seconds(longestGap.atMs)}`,
     ],
     ...labelled('injected', shortened(injections, INJECTIONS_SHOWN, '… and')),
     ['linearizable', linearizableText(result)],
@@ -69,29 +69,29 @@ function lines(result: FinishedDrill): Line[] {
 export function dataLines({ data }: FinishedDrill): Line[] {
   const { bank, counter, watchers, revision } = data;
   // Opening the accounts is the first revision.
-  if (revision === 0 || !data.isJudged) return [['transactions', 'NOT JUDGED: the history cannot be read']];
+  if (revision === 0 || !data.isJudged) return [['transactions', 'NOT CHECKED: the history cannot be read']];
   const moves = watchers.reduce((sum, watcher) => sum + (watcher.moves ?? 0), 0);
   const unknownText = ({ unknown, unknownDone }: typeof bank | typeof counter): string =>
-    unknown === 0 ? '' : `, ${unknown} unknown of which ${unknownDone} were done`;
+    unknown === 0 ? '' : `, ${unknown} unknown of which ${unknownDone} were applied`;
   return [
     [
       'bank',
       `${isFine(data, 'bank') ? '' : 'WRONG: not always '}${number(BANK_TOTAL)} on ${ACCOUNT_KEYS.length} accounts: ` +
         `${number(bank.transfers)} transfers, ${number(bank.conflicts)} in conflict${unknownText(bank)}; ` +
-        `added up after each, and in ${number(bank.audits)} scans`,
+        `total checked after each, and in ${number(bank.audits)} scans`,
     ],
     [
       'counter',
       `${isFine(data, 'counter') ? '' : 'WRONG: '}counted to ${number(counter.value)}: ` +
         `${number(counter.acknowledged)} acknowledged${unknownText(counter)}` +
-        (counter.open === 0 ? '' : `, ${counter.open} cannot be told`),
+        (counter.open === 0 ? '' : `, ${counter.open} unresolved`),
     ],
     [
       'watchers',
       isFine(data, 'watchers')
         ? `all ${watchers.length} saw the ${number(revision)} revisions of the history, in order, once; ` +
-          `went on ${moves} times after a break`
-        : 'WRONG: not all of them saw what the history says',
+          `resumed ${moves} times after a disconnect`
+        : 'WRONG: not all watchers saw the events of the history',
     ],
   ];
 }
@@ -105,7 +105,7 @@ function linearizableText({ report }: FinishedDrill): string {
   const { verdict, keys, violatedKeys, undecidedKeys } = report.linearizability;
   if (verdict === 'linearizable') return `yes, ${keys} keys`;
   if (verdict === 'violated') return `NO: ${violatedKeys.length} of ${keys} keys cannot be ordered`;
-  return `undecided: ${undecidedKeys.length} of ${keys} keys took too long to judge`;
+  return `undecided: ${undecidedKeys.length} of ${keys} keys took too long to check`;
 }
 
 /** Puts the label before the first line only. */
@@ -117,7 +117,7 @@ function clipped(text: string): string {
   return text.length <= LINE_CHARACTERS_MAX ? text : `${text.slice(0, LINE_CHARACTERS_MAX)}…`;
 }
 
-function painted(verdict: DrillResult['verdict'], colour: boolean): string {
+function painted(verdict: DrillResult['verdict'], color: boolean): string {
   const text = verdict.toUpperCase();
-  return colour ? styleText(COLOURS[verdict], text, { validateStream: false }) : text;
+  return color ? styleText(COLORS[verdict], text, { validateStream: false }) : text;
 }

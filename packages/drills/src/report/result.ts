@@ -11,6 +11,7 @@ export interface Injection {
 
 /** A condition that must hold, and whether it did. */
 export interface Check {
+  /** Identifies the check in JSON reports, so it must not be reworded. */
   readonly name: string;
   readonly ok: boolean;
   /** A human-readable description of what was found. */
@@ -46,8 +47,8 @@ export interface FinishedDrill extends DrillSetting {
   /** The number of refusals by error code. */
   readonly errors: ReadonlyMap<string, number>;
   /**
-   * The hash of the state that all replicas share at the end. Null when they differ, or when some did not
-   * answer.
+   * The hash of the state that all replicas share at the end. Null if they differ, or if a replica did not
+   * respond.
    */
   readonly stateHash: string | null;
   /** The directory that a failed drill leaves for inspection. Null when it passed. */

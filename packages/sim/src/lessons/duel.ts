@@ -2,42 +2,44 @@ import { type Lesson, said } from './story.js';
 
 export const DUEL: Lesson = {
   name: 'duel',
-  title: 'Two proposers duel',
-  about: 'Two replicas want to lead, and each takes from the other what it needs.',
+  title: 'Dueling proposers',
+  about: 'Two replicas campaign at the same time, and keep preempting each other.',
   seed: 1,
   play: async (story) => {
     const stage = await story.open();
     story.tell(
       (f) => said`${f.leads(1)}.`,
-      'A ballot is the number of an attempt to lead. Behind the dot is the replica whose attempt it is, so no two have the same. Everybody has promised this one: they accept nothing at a lower ballot.',
+      'A ballot numbers one attempt to lead, like a term in Raft. The number after the dot is the candidate, so every ballot is unique. All replicas have promised this ballot: they reject lower ones.',
     );
 
     stage.kill(1);
     await stage.until('the others have noticed', () => [2, 3].every((id) => stage.follows(id) === 0));
     story.tell(
       (f) => said`${f.died(1)}, and ${f.nobodyLeads()}.`,
-      'Two of three are left. That is a majority, so one of them may lead, if the other promises to follow.',
+      'Two of three are left. That is a majority, so either of them can become the leader if the other gives it a promise.',
     );
 
     stage.stand(2);
     await stage.until('replica 3 promises', () => stage.saw({ type: 'promised', replica: 3, ballot: '2.2' }));
     story.tell(
       (f) => said`${f.stood(2)}, and ${f.promised(3, 2)}.`,
-      'Two of three have promised this ballot now: the one who stands for election, and the other. That is a majority.',
+      'Two of three have now promised this ballot: the candidate and one other replica. That is a majority.',
     );
 
     stage.stand(3);
     await stage.elected(2);
     story.tell(
       (f) => said`${f.leads(2)}. But now ${f.stood(3)}.`,
-      'Who stands for election with a ballot promises it, too.',
+      'A candidate also promises its own ballot.',
       {
-        text: 'The first entry of replica 2 is on its way to replica 3, at ballot 2.2. What will replica 3 do?',
+        text: 'The first entry of replica 2 is in flight to replica 3, at ballot 2.2. What will replica 3 do?',
         answers: {
-          'Accept it: replica 2 leads.': (f) => f.accepted(3, 'empty', '2.2'),
-          'Refuse it: it has promised 3.3 by now.': (f) => f.refused(3, 2),
+          'Accept it: replica 2 is the leader.': (f) => f.accepted(3, 'empty', '2.2'),
+          'Reject it: it has since promised 3.3.': (f) => f.refused(3, 2),
         },
-        fails: ['It has promised to accept nothing below 3.3, and the holder of that ballot counts on it.'],
+        fails: [
+          'It has promised to reject ballots below 3.3, and the candidate with that ballot relies on the promise.',
+        ],
       },
     );
 
@@ -49,7 +51,7 @@ export const DUEL: Lesson = {
     );
     story.tell(
       (f) => said`${f.refused(3, 2)}, and ${f.promised(2, 3)}.`,
-      'The higher ballot does not win by being higher. It only stops the lower one. To lead takes the promises of a majority, and to get something chosen takes a majority that still accepts it.',
+      'A ballot does not win just by being higher: it only preempts the lower one. Becoming the leader requires promises from a majority, and choosing a value requires a majority that still accepts the ballot.',
     );
 
     await stage.elected(3);
@@ -57,20 +59,20 @@ export const DUEL: Lesson = {
     await stage.until('replica 2 stands again', () => stage.disk(2).promised === '4.2');
     story.tell(
       (f) => said`${f.leads(3)}. But now ${f.stood(2)}.`,
-      'This is the same with changed parts: the next entry will be refused, too.',
+      'The roles are now reversed, so the next entry will also be rejected.',
     );
 
     await stage.elected(2);
     story.tell(
       (f) => said`${f.refused(2, 3)}. ${f.promised(3, 2)}, so ${f.leads(2)}.`,
-      'This could go on for ever. Nothing wrong would be chosen, but nothing at all would be.',
+      'This livelock could continue forever. Safety is never violated, but no value is chosen.',
       {
         text: 'What ends the duel?',
         answers: {
           'The replica with the higher number wins.': (f) => f.leads(3),
-          'One of them waits for a while, and the other gets something chosen.': (f) => f.waited(3),
+          'One of them backs off, and the other gets a value chosen.': (f) => f.waited(3),
         },
-        fails: ['Either of them can always take a higher ballot, so the numbers alone decide nothing.'],
+        fails: ['Either of them can always pick a higher ballot, so the numbers alone decide nothing.'],
       },
     );
 
@@ -78,7 +80,7 @@ export const DUEL: Lesson = {
     await stage.answered(green);
     story.tell(
       (f) => said`${f.waited(3)}, and ${f.leads(2)}. ${f.asked(2, 'green')}, and ${f.isChosen('green')}.`,
-      'After an attempt that failed, a replica waits for a random time. So the two do not stay in step. And outside of this lesson, a replica first asks whether the others would let it lead: duels are rare.',
+      'After a failed campaign, a replica backs off for a random time, which breaks the symmetry. Outside this lesson, a replica also probes whether it could win before it campaigns (pre-vote in Raft), so duels are rare.',
     );
   },
 };

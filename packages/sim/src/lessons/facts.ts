@@ -22,23 +22,26 @@ export class FactChecker {
   ) {}
 
   leads(id: number): Fact {
-    return fact(this.stage.leads(id), `replica ${id} leads with ballot ${this.stage.disk(id).promised}`);
+    return fact(
+      this.stage.leads(id),
+      `replica ${id} is the leader with ballot ${this.stage.disk(id).promised}`,
+    );
   }
 
   /** Like leads(), for readers who have not been introduced to ballots yet. */
   isLeader(id: number): Fact {
-    return fact(this.stage.leads(id), `replica ${id} leads`);
+    return fact(this.stage.leads(id), `replica ${id} is the leader`);
   }
 
   /** For a leader that is partitioned, or whose successor has already been elected. */
   stillLeads(id: number): Fact {
-    return fact(this.stage.leads(id), `replica ${id} still believes that it leads`);
+    return fact(this.stage.leads(id), `replica ${id} still believes that it is the leader`);
   }
 
   nobodyLeads(): Fact {
     return fact(
       REPLICAS.every((id) => !this.stage.leads(id)),
-      'nobody leads',
+      'there is no leader',
     );
   }
 
@@ -54,11 +57,11 @@ export class FactChecker {
   /** No disk has the value any more. */
   isGone(value: string): Fact {
     const isThere = REPLICAS.some((id) => this.stage.disk(id).entries.some((entry) => entry.value === value));
-    return fact(!isThere, `${value} is on no disk any more`);
+    return fact(!isThere, `${value} is no longer on any disk`);
   }
 
   logsAreEqual(): Fact {
-    return fact(this.stage.hasEqualLogs, 'all three logs are the same');
+    return fact(this.stage.hasEqualLogs, 'all three logs are identical');
   }
 
   isChosen(value: string): Fact {
@@ -85,19 +88,22 @@ export class FactChecker {
   }
 
   isTold(value: string, answer: 'done' | 'unknown'): Fact {
-    const words = { done: `“${value} is stored”`, unknown: `“I do not know whether ${value} is stored”` };
-    return fact(this.#putOf(value)?.answer === answer, `the client is told ${words[answer]}`);
+    const words = {
+      done: `an acknowledgment for ${value}`,
+      unknown: `an error: the outcome for ${value} is unknown`,
+    };
+    return fact(this.#putOf(value)?.answer === answer, `the client receives ${words[answer]}`);
   }
 
   isToldNothing(value: string): Fact {
-    return fact(this.#putOf(value)?.answer === null, `the client who asked for ${value} has no answer`);
+    return fact(this.#putOf(value)?.answer === null, `the client that wrote ${value} has no response`);
   }
 
   isCutOff(id: number): Fact {
     const others = REPLICAS.filter((other) => other !== id);
     return fact(
       others.every((other) => this.stage.cuts.has(`${id}-${other}`)),
-      `replica ${id} is cut off from the others`,
+      `replica ${id} is partitioned from the others`,
     );
   }
 
@@ -106,30 +112,33 @@ export class FactChecker {
   }
 
   isMended(): Fact {
-    return fact(this.stage.cuts.size === 0, 'the network is mended');
+    return fact(this.stage.cuts.size === 0, 'the partition heals');
   }
 
   reach(a: number, b: number): Fact {
-    return fact(!this.stage.cuts.has(`${a}-${b}`), `replica ${a} reaches replica ${b} again`);
+    return fact(!this.stage.cuts.has(`${a}-${b}`), `replica ${a} can reach replica ${b} again`);
   }
 
   died(id: number): Fact {
     return fact(
       this.#last({ type: 'stopped', replica: id }) && !this.stage.host(id).isUp,
-      `replica ${id} dies`,
+      `replica ${id} crashes`,
     );
   }
 
   /** The replica died before it learned that a majority has the value. */
   neverHeard(id: number, value: string): Fact {
     const slot = this.#slotOf(value);
-    return fact(this.stage.knownThrough(id) < slot, `replica ${id} never hears that a majority has ${value}`);
+    return fact(
+      this.stage.knownThrough(id) < slot,
+      `replica ${id} never learns that a majority has ${value}`,
+    );
   }
 
   returned(id: number): Fact {
     return fact(
       this.#last({ type: 'started', replica: id }) && this.stage.host(id).isUp,
-      `replica ${id} starts again`,
+      `replica ${id} restarts`,
     );
   }
 
@@ -140,7 +149,7 @@ export class FactChecker {
 
   /** The configuration lists the replica with its current disk (incarnation). */
   isAdmitted(id: number): Fact {
-    return fact(this.stage.isMember(id), `replica ${id} is admitted with its new disk`);
+    return fact(this.stage.isMember(id), `replica ${id} is readmitted with its new disk`);
   }
 
   isNoMember(id: number): Fact {
@@ -149,12 +158,12 @@ export class FactChecker {
 
   stood(id: number): Fact {
     const ballot = this.#last({ type: 'preparing', replica: id })?.ballot;
-    return fact(ballot, `replica ${id} stands for election with ballot ${ballot}`);
+    return fact(ballot, `replica ${id} campaigns with ballot ${ballot}`);
   }
 
   promised(id: number, to: number): Fact {
     const ballot = this.#last({ type: 'promised', replica: id, to })?.ballot;
-    return fact(ballot, `replica ${id} promises to accept nothing below ballot ${ballot}`);
+    return fact(ballot, `replica ${id} promises to reject ballots below ${ballot}`);
   }
 
   /** In its promise, the replica reports an accepted value that it does not know to be chosen. */
@@ -162,7 +171,7 @@ export class FactChecker {
     const slot = this.#slotOf(value);
     const has = this.stage.disk(id).at(slot)?.value === value && this.stage.knownThrough(id) < slot;
     const isSaid = this.#last({ message: 'promise', from: id, to });
-    return fact(has && isSaid, `replica ${id} says that it has accepted ${value}, in slot ${slot}`);
+    return fact(has && isSaid, `replica ${id} reports that it has accepted ${value}, in slot ${slot}`);
   }
 
   /** The replica gave up and did not campaign again. */
@@ -179,12 +188,15 @@ export class FactChecker {
     const isForgotten = this.stage.saw({ type: 'promised', replica: id, ballot });
     return fact(
       isForgotten && promised !== ballot,
-      `the disk of replica ${id} says ${promised}, and nothing of ${ballot}`,
+      `the disk of replica ${id} records ballot ${promised}, not ${ballot}`,
     );
   }
 
   remembers(id: number, ballot: string): Fact {
-    return fact(this.stage.disk(id).promised === ballot, `the disk of replica ${id} says ${ballot}`);
+    return fact(
+      this.stage.disk(id).promised === ballot,
+      `the disk of replica ${id} records ballot ${ballot}`,
+    );
   }
 
   proposed(id: number, value: string, slot: number): Fact {
@@ -211,7 +223,7 @@ export class FactChecker {
 
   refused(id: number, from: number): Fact {
     const isRefused = this.#last({ message: 'nack', from: id, to: from });
-    return fact(isRefused, `replica ${id} refuses what replica ${from} sends`);
+    return fact(isRefused, `replica ${id} rejects the proposal of replica ${from}`);
   }
 
   /** The last step or message since the previous moment that has these fields. */
@@ -239,5 +251,5 @@ function fact(evidence: unknown, text: string): Fact {
 }
 
 function describeValue(value: string): string {
-  return value === EMPTY ? 'an empty entry' : value;
+  return value === EMPTY ? 'a no-op' : value;
 }

@@ -2,8 +2,8 @@ import { type Lesson, said } from './story.js';
 
 export const HALF_ACCEPTED: Lesson = {
   name: 'half-accepted',
-  title: 'What a dead leader left behind',
-  about: 'A leader dies in the middle of its work. Its successor has to finish it.',
+  title: 'A leader crashes during a write',
+  about: 'A leader crashes while a value is being replicated. Its successor must complete the slot.',
   seed: 4,
   play: async (story) => {
     const stage = await story.open();
@@ -16,13 +16,13 @@ export const HALF_ACCEPTED: Lesson = {
     story.tell(
       (f) =>
         said`${f.isCut(1, 3)}. ${f.asked(1, 'green')}, and ${f.hold([1, 2], 'green')}. Now ${f.died(1)}.`,
-      'A leader asks all replicas to accept a value: to write it to their disks. Once a majority has it, the value is chosen. The leader tells the client when it hears of that.',
+      'A leader asks all replicas to accept a value, which means writing it to disk. Once a majority has done so, the value is chosen. The leader responds to the client when it has their acknowledgments.',
     );
 
     await stage.until('the others have noticed', () => [2, 3].every((id) => stage.follows(id) === 0));
     story.tell(
       (f) => said`${f.isChosen('green')}, but ${f.neverHeard(1, 'green')}. ${f.isToldNothing('green')}.`,
-      'A majority has it on disk, so it is chosen, whether anybody knows or not. This page sees all disks. The replicas see only their own.',
+      'A majority has it on disk, so it is chosen, even if no replica knows that yet. This page shows all disks, but each replica sees only its own.',
     );
 
     const orange = stage.put(3, 'orange');
@@ -30,17 +30,17 @@ export const HALF_ACCEPTED: Lesson = {
     story.tell(
       (f) =>
         said`${f.asked(3, 'orange')}. ${f.stood(3)}. ${f.promised(2, 3)}, and ${f.reported(2, 3, 'green')}.`,
-      'A promise has two parts: to accept nothing at a lower ballot any more, and to tell what was accepted before.',
+      'A promise has two parts: the replica rejects lower ballots from now on, and it reports the values that it has already accepted.',
       {
         text: 'Which value must replica 3 propose in slot 2?',
         answers: {
           'Orange: its own client asked for it.': (f) => f.proposed(3, 'orange', 2),
           'Green: it may be chosen already.': (f) => f.proposed(3, 'green', 2),
-          'Nothing: the slot is still free.': (f) => f.proposed(3, 'empty', 2),
+          'A no-op: the slot is still free.': (f) => f.proposed(3, 'empty', 2),
         },
         fails: [
           'Green may be chosen in slot 2, and then orange would be a second value there.',
-          'An empty entry is a value, too. It would be a second one beside green.',
+          'A no-op is also a value. It would be a second value in that slot, besides green.',
         ],
       },
     );
@@ -48,7 +48,7 @@ export const HALF_ACCEPTED: Lesson = {
     await stage.holds(3, 3);
     story.tell(
       (f) => said`${f.leads(3)}. ${f.proposed(3, 'green', 2)}, and then ${f.proposed(3, 'orange', 3)}.`,
-      'A new leader is not free where something may be chosen. It proposes the reported value again, at its own ballot. If several were reported for a slot, it takes the one with the highest ballot. So a chosen value stays chosen, whoever leads.',
+      'In a slot where a value may already be chosen, a new leader must propose the reported value again, at its own ballot. If several values were reported, it adopts the one with the highest ballot. So a chosen value stays chosen under every later leader.',
     );
 
     await stage.answered(orange);
@@ -61,7 +61,7 @@ export const HALF_ACCEPTED: Lesson = {
     await stage.until('all know the same', () => stage.hasEqualLogs);
     story.tell(
       (f) => said`${f.returned(1)}, and ${f.logsAreEqual()}.`,
-      'It learns what was chosen while it was away. Nothing was lost, and nothing was chosen twice.',
+      'It learns what was chosen while it was down. Nothing was lost, and nothing was chosen twice.',
     );
   },
 };

@@ -3,7 +3,7 @@ import { type Lesson, said } from './story.js';
 export const HIGHEST_BALLOT: Lesson = {
   name: 'highest-ballot',
   title: 'Two values compete',
-  about: 'A new leader hears of two values for one slot. Only one of them may be chosen.',
+  about: 'A new leader receives two different values for one slot. Only one of them may be chosen.',
   seed: 1,
   play: async (story) => {
     const stage = await story.open();
@@ -12,35 +12,35 @@ export const HIGHEST_BALLOT: Lesson = {
     await stage.until('green is on its disk', () => stage.disk(1).at(2) !== undefined);
     story.tell(
       (f) => said`${f.isCutOff(1)}. ${f.asked(1, 'green')}, and ${f.hold([1], 'green')}.`,
-      'One disk of three is no majority. But a value stays on a disk until another one takes its slot there.',
+      'One disk of three is not a majority. But an accepted value stays on disk until another value overwrites its slot.',
     );
 
     await stage.until('the slot is taken', () => [2, 3].every((id) => stage.disk(id).at(2) !== undefined));
     story.tell(
       (f) => said`${f.leads(2)}, and ${f.proposed(2, 'empty', 2)}. ${f.accepted(3, 'empty', '2.2')}.`,
-      'Nobody in its majority reported anything, so nothing was chosen there, and the new leader was free. An empty entry is a value like any other.',
+      'No replica in its majority reported a value, so nothing was chosen in that slot, and the new leader could propose anything. A no-op is a value like any other.',
     );
 
     stage.kill(2);
     stage.mend([1], [2, 3]);
     story.tell(
       (f) => said`${f.died(2)}, and ${f.isMended()}.`,
-      'Two disks have the newer value, so it is chosen. But those who are left see only one disk with each value.',
+      'Two disks have the newer value, so it is chosen. But the surviving replicas see only one disk with each value.',
     );
 
     stage.stand(3);
     await stage.promises(1, 3);
     story.tell(
       (f) => said`${f.stood(3)}. ${f.promised(1, 3)}, and ${f.reported(1, 3, 'green')}.`,
-      'With its promise, a replica also tells the ballot at which it accepted each value.',
+      'With its promise, a replica also reports the ballot at which it accepted each value.',
       {
-        text: 'Replica 3 knows of green at 1.1, and of its own empty entry at 2.2. Which must it propose in slot 2?',
+        text: 'Replica 3 knows of green at 1.1, and of its own no-op at 2.2. Which must it propose in slot 2?',
         answers: {
-          'Green: it was first, and a client waits for it.': (f) => f.proposed(3, 'green', 2),
-          'The empty entry: it has the higher ballot.': (f) => f.proposed(3, 'empty', 2),
+          'Green: it was first, and a client is waiting for it.': (f) => f.proposed(3, 'green', 2),
+          'The no-op: it has the higher ballot.': (f) => f.proposed(3, 'empty', 2),
         },
         fails: [
-          'Had green been chosen, the leader of 2.2 would have heard of it and proposed it. It proposed something else, so green lost.',
+          'If green had been chosen, the leader with ballot 2.2 would have learned of it and proposed it. It proposed something else, so green was not chosen.',
         ],
       },
     );
@@ -48,7 +48,7 @@ export const HIGHEST_BALLOT: Lesson = {
     await stage.until('green is gone', () => stage.disk(1).at(2)?.value !== 'green');
     story.tell(
       (f) => said`${f.proposed(3, 'empty', 2)}, and ${f.isGone('green')}.`,
-      'Each leader takes over what may have been chosen before it. So once a value is chosen, every higher ballot carries it. A lower ballot may carry a loser; the highest one that a majority reports never does, if anything is chosen.',
+      'Each leader adopts any value that may already be chosen. So once a value is chosen, every higher ballot proposes it. A lower ballot may carry a value that was never chosen, but if any value is chosen, the highest ballot that a majority reports carries it.',
     );
   },
 };

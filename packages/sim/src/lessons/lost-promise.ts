@@ -18,32 +18,32 @@ const WRITES_NO_PROMISE: ReplicaOverrides = {
 export const LOST_PROMISE: Lesson = {
   name: 'lost-promise',
   title: 'A promise that is lost in a crash',
-  about: 'Why a replica writes down what it promises before it says so.',
+  about: 'Why a replica must persist a promise before sending it.',
   seed: 3,
   play: async (story) => {
     const { stage, green } = await begin(story, WRITES_NO_PROMISE);
     story.tell(
       (f) => said`${f.isCutOff(1)}. ${f.asked(1, 'green')}, and ${f.hold([1], 'green')}.`,
-      'A value is chosen once a majority has it on disk. One of three is none, so the client has to wait.',
+      'A value is chosen once a majority has it on disk. One of three is not a majority, so the client must wait.',
     );
 
     await stage.promises(2, 3);
     story.tell(
       (f) => said`${f.stood(3)}, and ${f.promised(2, 3)}. But ${f.forgot(2, '2.3')}.`,
-      'A replica has to write a promise to its disk before it says it. Here a bug is planted: one of them says it, and writes nothing.',
+      'A replica must write a promise to disk before sending it. This run has a planted bug: a replica sends its promise without writing it.',
     );
 
     await crash(stage);
     story.tell(
       (f) => said`${f.leads(3)}. ${f.returned(2)}. ${f.isCut(2, 3)}, but ${f.reach(1, 2)}.`,
-      'After a crash, a replica knows what is on its disk, and nothing else.',
+      'After a crash, a replica knows only what is on its disk.',
       {
         text: 'Replica 1 asks replica 2 to accept green, at ballot 1.1. What will replica 2 do?',
         answers: {
-          'Refuse it: it has promised 2.3.': (f) => f.refused(2, 1),
+          'Reject it: it has promised 2.3.': (f) => f.refused(2, 1),
           'Accept it: it has forgotten that promise.': (f) => f.accepted(2, 'green', '1.1'),
         },
-        fails: ['It cannot keep a promise that it no longer knows of.'],
+        fails: ['It cannot keep a promise that it has no record of.'],
       },
     );
 
@@ -51,7 +51,7 @@ export const LOST_PROMISE: Lesson = {
     story.tell(
       (f) =>
         said`${f.accepted(2, 'green', '1.1')}. So ${f.isChosen('green')}, and ${f.isTold('green', 'done')}.`,
-      'But somebody else leads by now, and relies on the promise that no lower ballot gets anything chosen any more.',
+      'But there is already a new leader, which relies on the promise that no lower ballot can get a value chosen.',
     );
 
     stage.cut([1], [2]);
@@ -59,7 +59,7 @@ export const LOST_PROMISE: Lesson = {
     await stage.until('slot 2 has another value', () => stage.disks.chosenIn(2).length === 2);
     story.tell(
       (f) => said`${f.accepted(2, 'empty', '2.3')}. ${f.hasTwoValues(2)}.`,
-      'The client was told that its value is stored, and a majority has something else there now. This must never be, and so the promise has to be on disk first.',
+      'The write was acknowledged to the client, but a majority now has a different value in that slot. This violates safety, which is why a promise must be durable before it is sent.',
     );
 
     const again = await begin(story);
@@ -67,21 +67,21 @@ export const LOST_PROMISE: Lesson = {
     await crash(again.stage);
     story.tell(
       (f) => said`${f.promised(2, 3)}. ${f.returned(2)}, and ${f.remembers(2, '2.3')}.`,
-      'This is the same once more from the beginning, without the bug: the promise was written first.',
+      'This is the same run from the beginning, without the bug: the promise was written to disk first.',
       {
         text: 'Replica 1 asks replica 2 to accept green, at ballot 1.1. What will replica 2 do this time?',
         answers: {
-          'Refuse it: it has promised 2.3.': (f) => f.refused(2, 1),
-          'Accept it: it has just started.': (f) => f.accepted(2, 'green', '1.1'),
+          'Reject it: it has promised 2.3.': (f) => f.refused(2, 1),
+          'Accept it: it has just restarted.': (f) => f.accepted(2, 'green', '1.1'),
         },
-        fails: ['A start changes nothing: the promise is on its disk.'],
+        fails: ['A restart changes nothing: the promise is on its disk.'],
       },
     );
 
     await again.stage.until('replica 1 gives up', () => !again.stage.leads(1));
     story.tell(
       (f) => said`${f.refused(2, 1)}. ${f.isNotChosen('green')}, and ${f.isToldNothing('green')}.`,
-      'Nobody was told anything that is not so. The client may ask again, and the new leader may store its value.',
+      'No client received a false acknowledgment. The client can retry, and the new leader can then store its value.',
     );
   },
 };

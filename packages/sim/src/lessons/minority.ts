@@ -2,8 +2,8 @@ import { type Lesson, said } from './story.js';
 
 export const MINORITY: Lesson = {
   name: 'minority',
-  title: 'A minority that goes on talking',
-  about: 'A leader is cut off from the others and does not know it.',
+  title: 'A leader in a minority partition',
+  about: 'A leader is partitioned from the others and does not know it.',
   seed: 1,
   play: async (story) => {
     const stage = await story.open();
@@ -11,7 +11,7 @@ export const MINORITY: Lesson = {
     await stage.until('blue is done', () => blue.answer !== null && stage.isSettled);
     story.tell(
       (f) => said`${f.isLeader(1)}. ${f.hold([1, 2, 3], 'blue')}, and ${f.isTold('blue', 'done')}.`,
-      'All replicas keep the same log. The leader puts each value into the next slot of it. A value is chosen once more than half of the replicas have it on disk: then nothing can undo it.',
+      'All replicas keep the same log. The leader assigns each value to the next slot. A value is chosen once a majority of the replicas have it on disk, and can never change after that.',
     );
 
     stage.cut([1], [2, 3]);
@@ -20,15 +20,15 @@ export const MINORITY: Lesson = {
     story.tell(
       (f) =>
         said`${f.isCutOff(1)}, but ${f.stillLeads(1)}. ${f.asked(1, 'green')}, and ${f.hold([1], 'green')}.`,
-      'Nobody tells a leader that it is cut off. It only hears nothing.',
+      'A leader is not notified of a partition. It just stops receiving responses.',
       {
         text: 'What may replica 1 tell this client now?',
         answers: {
-          'That green is stored: it leads, after all.': (f) => f.isTold('green', 'done'),
+          'That green is stored: replica 1 is the leader.': (f) => f.isTold('green', 'done'),
           'Nothing yet: only its own disk has green.': (f) => f.isToldNothing('green'),
         },
         fails: [
-          'The others may elect a leader that never hears of green, and the client would have lost a stored value.',
+          'The others may elect a leader that never learns of green, and an acknowledged write would be lost.',
         ],
       },
     );
@@ -36,25 +36,25 @@ export const MINORITY: Lesson = {
     await stage.until('it has asked in vain', () => stage.nowMs > 900);
     story.tell(
       (f) => said`${f.isToldNothing('green')}, because ${f.isNotChosen('green')}.`,
-      'One of three is no majority. A leader without a majority can go on talking, and get nothing chosen.',
+      'One of three is not a majority. A leader without a majority can keep proposing values, but none of them is chosen.',
     );
 
     await stage.until('another one leads', () => stage.leader === 2);
     story.tell(
       (f) => said`${f.stood(2)}, and ${f.promised(3, 2)}. So ${f.leads(2)}.`,
-      'Two of three are a majority, so they can go on without the third. A ballot is the number of an attempt to lead. Who promises a ballot accepts nothing at a lower one any more.',
+      'Two of three are a majority, so they can continue without the third. A ballot numbers one attempt to lead, like a term in Raft. A replica that promises a ballot rejects all lower ones.',
     );
 
     const orange = stage.put(2, 'orange');
     await stage.answered(orange);
     story.tell(
       (f) => said`${f.asked(2, 'orange')}. ${f.isChosen('orange')}, and ${f.isTold('orange', 'done')}.`,
-      'A new leader first writes an entry with nothing in it, to see that its ballot counts. Then come the values of its clients.',
+      'A new leader first proposes a no-op, to confirm that a majority accepts its ballot. Then it proposes the values of its clients.',
       {
-        text: 'The network is mended now. What becomes of green, which only replica 1 has?',
+        text: 'The partition now heals. What happens to green, which only replica 1 has?',
         answers: {
           'It is added to the logs of the others.': (f) => f.hold([1, 2, 3], 'green'),
-          'It goes: its slot was given to something else.': (f) => f.isGone('green'),
+          'It is overwritten: another value is chosen in its slot.': (f) => f.isGone('green'),
         },
         fails: ['Another value is chosen in its slot, and a chosen value never changes.'],
       },
