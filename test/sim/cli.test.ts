@@ -163,7 +163,7 @@ test('a liveness violation exits with 6', async (t) => {
 function judgeTrace(t: Test, file: string): void {
   const text = readFileSync(file, 'utf8');
   const played = readTrace(text, file);
-  t.equal(played.brokenAt, played.steps.length, 'the console plays it up to there');
+  t.equal(played.violationPosition, played.steps.length, 'the console plays it up to there');
   t.ok(boardAt(played, played.steps.length).columns.length > 0);
   const lines = text.trim().split('\n');
   const [head, ...events] = lines.map((line) => JSON.parse(line) as Record<string, unknown>);

@@ -68,11 +68,11 @@ test('the holders of a lock or semaphore are derived from the capacities of its 
     [capacityOf(lease, false), capacityOf(lease, true), capacityOf(`${lease}-5`, false)],
     [1, Number.POSITIVE_INFINITY, 5],
   );
-  t.same(occupancyOf([1, 1, 1]), { inside: 1, room: 1 });
-  t.same(occupancyOf([3, 3]), { inside: 2, room: 3 });
-  t.same(occupancyOf([3, 2, 3]), { inside: 2, room: 2 }, 'the least that any of them has room for');
+  t.same(occupancyOf([1, 1, 1]), { holderCount: 1, capacity: 1 });
+  t.same(occupancyOf([3, 3]), { holderCount: 2, capacity: 3 });
+  t.same(occupancyOf([3, 2, 3]), { holderCount: 2, capacity: 2 }, 'the smallest capacity applies');
   const many = Number.POSITIVE_INFINITY;
-  t.match(occupancyOf([many, many, 1, many]), { inside: 2 }, 'a writer waits for the readers');
+  t.match(occupancyOf([many, many, 1, many]), { holderCount: 2 }, 'a writer waits for the readers');
 });
 
 test('a permission may cover a single key or a key range', async (t) => {

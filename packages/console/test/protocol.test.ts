@@ -39,7 +39,7 @@ test('while a follower\'s disk is stalled, its cell does not reach "on disk"', a
     [1, 2, 3].map((id) => furthest(column.cells.get(id))),
     ['applied', 'durable', 'accepted'],
   );
-  t.match(column, { slot: 7, leader: 1, about: ['put a'], revision: 3 });
+  t.match(column, { slot: 7, leader: 1, commandSummaries: ['put a'], revision: 3 });
   board.apply({ type: 'chosen', at: 12, replica: 3, slot: 7 });
   board.apply({ type: 'applied', at: 13, replica: 3, slot: 7, revision: 3 });
   t.equal(furthest(column.cells.get(3)), 'accepted', 'also when it hears that the others chose it');
@@ -139,7 +139,7 @@ test('a trace can be played forward and backward, up to the invariant violation'
   const verdict = { type: 'verdict', rule: 'S6', text: 'states differ', at: 11 };
   const text = [head, ...PUT, verdict].map((line) => JSON.stringify(line)).join('\n');
   const trace = readTrace(text, 'f');
-  t.match(trace, { seed: '7', replicas: [1, 2, 3], brokenAt: PUT.length + 1 });
+  t.match(trace, { seed: '7', replicas: [1, 2, 3], violationPosition: PUT.length + 1 });
   t.equal(boardAt(trace, 3).columns.length, 0);
   t.equal(boardAt(trace, 4).columns.length, 1);
   t.throws(() => readTrace('{"a":1}\n', 'f'), /not a kvd-sim trace header/);

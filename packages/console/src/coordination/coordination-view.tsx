@@ -100,18 +100,18 @@ function ContendedResources({
 }: ContendedResourcesProps) {
   return (
     <Panel title={title} help={help} command={command}>
-      {all.map(({ name, queue, inside, room }) => (
+      {all.map(({ name, queue, holderCount, capacity }) => (
         <li key={name}>
           <b>{shown(name)}</b>
           <span>
-            {room > 1 && Number.isFinite(room) ? `${inside} of ${room}: ` : ''}
+            {capacity > 1 && Number.isFinite(capacity) ? `${holderCount} of ${capacity}: ` : ''}
             {queue
-              .slice(0, Math.min(inside, HOLDERS_SHOWN))
+              .slice(0, Math.min(holderCount, HOLDERS_SHOWN))
               .map(({ value }) => shown(value) || 'an unnamed client')
               .join(', ')}
-            {inside > HOLDERS_SHOWN ? ` and ${plural(inside - HOLDERS_SHOWN, 'other')}` : ''}{' '}
-            {inside > 1 ? holders : holder}
-            {queue.length === inside ? '' : `, ${waiting(queue.length - inside)}`}
+            {holderCount > HOLDERS_SHOWN ? ` and ${plural(holderCount - HOLDERS_SHOWN, 'other')}` : ''}{' '}
+            {holderCount > 1 ? holders : holder}
+            {queue.length === holderCount ? '' : `, ${waiting(queue.length - holderCount)}`}
           </span>
           <small class="help">To revoke it from {shown(queue[0]?.value ?? '') || 'the holder'}:</small>
           <Command text={`kvctl lease revoke ${queue[0]?.lease}`} />

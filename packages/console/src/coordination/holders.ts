@@ -5,9 +5,9 @@
 
 export interface Occupancy {
   /** The number of holders. They are at the front of the queue. */
-  readonly inside: number;
+  readonly holderCount: number;
   /** The maximum number of holders. Infinite for a lock held in shared mode. */
-  readonly room: number;
+  readonly capacity: number;
 }
 
 /** Returns the maximum number of concurrent holders of the lock or semaphore, according to the key of one contender. */
@@ -21,11 +21,11 @@ export function capacityOf(key: string, isShared: boolean): number {
  * each of them.
  */
 export function occupancyOf(capacities: readonly number[]): Occupancy {
-  let room = Number.POSITIVE_INFINITY;
+  let capacity = Number.POSITIVE_INFINITY;
   const first = capacities.findIndex((own, i) => {
-    const isFull = i >= Math.min(room, own);
-    if (!isFull) room = Math.min(room, own);
+    const isFull = i >= Math.min(capacity, own);
+    if (!isFull) capacity = Math.min(capacity, own);
     return isFull;
   });
-  return { inside: first < 0 ? capacities.length : first, room };
+  return { holderCount: first < 0 ? capacities.length : first, capacity };
 }

@@ -142,7 +142,9 @@ function moveByKey(event: KeyboardEvent): void {
 
 function aboutOf(column: Column): string {
   if (column.type === 'election') return nameOf(column);
-  return column.value === 'noop' ? 'no-op' : (column.about[0] ?? valueWord(column.value, column.commands));
+  return column.value === 'noop'
+    ? 'no-op'
+    : (column.commandSummaries[0] ?? valueWord(column.value, column.commands));
 }
 
 function stateOf({ id, leader, stopped, down }: Row): string {
@@ -267,15 +269,16 @@ interface SlotTimesProps {
 
 /** Shows when each replica reached each stage of one slot, on a shared timeline. */
 function SlotTimes({ board, column, rows }: SlotTimesProps) {
-  const { slot, at, leader, ballot, value, commands, about, revision, cells } = column;
+  const { slot, at, leader, ballot, value, commands, commandSummaries, revision, cells } = column;
   const end = Math.max(at + 0.1, ...[...cells.values()].flatMap((cell) => Object.values(cell)));
   const share = (time: number): string => `${(Math.max(0, time - at) / (end - at)) * 100}%`;
   return (
     <section class="details" aria-label={`Slot ${slot}`}>
       <h2>
-        Slot {slot}: {about.length > 0 ? about.slice(0, 3).join(', ') : valueWord(value, commands)}
-        {about.length < commands && about.length > 0
-          ? ` and ${commands - Math.min(3, about.length)} more`
+        Slot {slot}:{' '}
+        {commandSummaries.length > 0 ? commandSummaries.slice(0, 3).join(', ') : valueWord(value, commands)}
+        {commandSummaries.length < commands && commandSummaries.length > 0
+          ? ` and ${commands - Math.min(3, commandSummaries.length)} more`
           : ''}
       </h2>
       <Help>

@@ -17,7 +17,7 @@ export class SlotColumn {
   value = '';
   commands = 0;
   /** Summaries of its first commands, such as `put greeting`. */
-  about: string[] = [];
+  commandSummaries: string[] = [];
   revision: number | null = null;
   readonly cells = new Map<number, Cell>();
 
@@ -67,8 +67,8 @@ export class Row {
 export function isKeepAlive(column: Column): boolean {
   return (
     column.type === 'slot' &&
-    column.about.length > 0 &&
-    column.about.every((word) => KEEP_ALIVE_LABELS.has(word))
+    column.commandSummaries.length > 0 &&
+    column.commandSummaries.every((word) => KEEP_ALIVE_LABELS.has(word))
   );
 }
 
@@ -164,7 +164,7 @@ export class Board {
       column.ballot = ballot;
       column.value = step.value ?? '';
       column.commands = step.commands ?? 0;
-      column.about = (step.requests ?? []).flatMap((name) => this.#requests.get(name) ?? []);
+      column.commandSummaries = (step.requests ?? []).flatMap((name) => this.#requests.get(name) ?? []);
       return;
     }
     if (type === 'applied') {

@@ -24,7 +24,7 @@ interface TraceProps {
 }
 
 export function TraceView({ trace, closes = 'Back to the live cluster', onClose }: TraceProps) {
-  const { steps, brokenAt } = trace;
+  const { steps, violationPosition } = trace;
   const player = usePlayer(0, steps.length, false, () => STEP_MS);
   const picked = useSignal('');
   const { at } = player;
@@ -45,17 +45,17 @@ export function TraceView({ trace, closes = 'Back to the live cluster', onClose 
           {closes}
         </Button>
       </header>
-      <p class={brokenAt === null ? 'help' : 'problem'}>
-        {brokenAt === null
+      <p class={violationPosition === null ? 'help' : 'problem'}>
+        {violationPosition === null
           ? 'No rule was violated.'
-          : stepSentence(steps[brokenAt - 1] ?? { type: 'verdict', at: 0 })}
+          : stepSentence(steps[violationPosition - 1] ?? { type: 'verdict', at: 0 })}
       </p>
       <PlayerButtons player={player} />
       <div class="actions">
         <Button onClick={() => toMessage(-1)}>Previous message</Button>
         <Button onClick={() => toMessage(1)}>Next message</Button>
-        {brokenAt !== null && (
-          <Button class="primary" onClick={() => player.go(brokenAt)}>
+        {violationPosition !== null && (
+          <Button class="primary" onClick={() => player.go(violationPosition)}>
             Jump to the violation
           </Button>
         )}

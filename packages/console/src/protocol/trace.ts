@@ -9,7 +9,7 @@ export interface Trace {
   readonly replicas: readonly number[];
   readonly steps: readonly Step[];
   /** The position at which an invariant violation was detected, or null if there was none. */
-  readonly brokenAt: number | null;
+  readonly violationPosition: number | null;
 }
 
 /** @throws Error that names the line */
@@ -35,7 +35,7 @@ export function readTrace(text: string, name: string): Trace {
     scenario: head.scenario ?? '',
     replicas: head.replicas,
     steps,
-    brokenAt: broken < 0 ? null : broken + 1,
+    violationPosition: broken < 0 ? null : broken + 1,
   };
 }
 
