@@ -6,6 +6,7 @@ export { RevisionCommitter } from './apply/revision-committer.js';
 export { SlotApplier } from './apply/slot-applier.js';
 export { KvCommands } from './kv/apply-kv.js';
 export { LeaseCommands } from './lease/apply-lease.js';
+export { JobDispatcher } from './queue/job-dispatcher.js';
 export { QueueTimerCommands } from './queue/apply-queue-timers.js';
 export { applyOffline, BackgroundFlush, flushOffline } from './apply/offline.js';
 export { compacted, StateModel } from './apply/state-model.js';
@@ -76,7 +77,6 @@ export {
 } from './persistence/state-records.js';
 export { StateStore } from './persistence/state-store.js';
 export { WriteBack } from './persistence/write-back.js';
-export { JobDispatcher } from './queue/job-dispatcher.js';
 export { ExactlyOnce } from './session/exactly-once.js';
 export { SessionTable } from './session/session-table.js';
 export { IdempotencyTable } from './session/idempotency-table.js';

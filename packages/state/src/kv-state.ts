@@ -66,7 +66,7 @@ import {
 } from '@kvd/storage';
 import { asApplyError } from './apply/apply-errors.js';
 import { readsRanges } from './apply/batches.js';
-import { journalsPage } from './journal/journal-table.js';
+import { journalsPage } from './journal/list-journals.js';
 import { StateModel } from './apply/state-model.js';
 import { SlotApplier } from './apply/slot-applier.js';
 import { authReport } from './auth/auth-report.js';
@@ -299,17 +299,14 @@ export class KvState implements StateMachine {
 
   /** Returns and resets the long polls to wake, as keys built by `waitsFor()`. */
   takeJobNews(isWanted: boolean): Iterable<string> | null {
-    const { queues } = this.model;
-    const { news } = queues;
-    if ((news?.size ?? 0) > 0 || isWanted !== (news !== null)) queues.news = isWanted ? new Set() : null;
-    return news;
+    return this.model.queues.takeWakeups(isWanted);
   }
 
   presenceOf(queue: string, worker: string): Presence {
     const { queues } = this.model;
     const found = queues.get(asText(queue))?.workers.get(asText(worker));
     const hasMeaning = this.model.levelAt(this.model.appliedThrough + 1) >= STRICT_QUEUES_LEVEL;
-    if (!hasMeaning || found === undefined || !found.isThere || found.room === 0) return 'absent';
+    if (!hasMeaning || found === undefined || !found.isRegistered || found.concurrency === 0) return 'absent';
     return found.isOffline ? 'offline' : 'online';
   }
 

@@ -14,31 +14,35 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'the job of a busy worker is also dispatched to an idle worker',
     scenario,
     seed: 5,
-    ...inClass(JobDispatcher, 'takeBack', (takeBack, dealer) => (draft, queue, ...rest) => {
-      takeBack(draft, queue, ...rest);
-      const [id] = [...queue.workers.values()].flatMap(({ jobs }) => [...jobs.keys()]);
-      if (id === undefined || queue.workers.leastLoaded === undefined) return;
-      const { order = '' } = queue.locationOf(id) ?? {};
-      draft.delete(`kvd/queue/${queue.name}/running/${id}`);
-      dealer.wait(draft, queue, id, order);
-    }),
+    ...inClass(
+      JobDispatcher,
+      'requeueJobsOfLostWorkers',
+      (requeueJobs, dispatcher) =>
+        (draft, queue, ...rest) => {
+          requeueJobs(draft, queue, ...rest);
+          const [job] = [...queue.workers.values()].flatMap(({ jobs }) => [...jobs.values()]);
+          if (job === undefined || queue.workers.leastLoaded === undefined) return;
+          draft.delete(`kvd/queue/${queue.name}/running/${job.id}`);
+          dispatcher.addToWaiting(draft, queue, job);
+        },
+    ),
   },
   {
     name: 'job-forgotten',
     title: 'the jobs of a dead worker are never requeued',
     scenario,
     seed: 9,
-    ...inClass(JobDispatcher, 'takeBack', () => () => undefined),
+    ...inClass(JobDispatcher, 'requeueJobsOfLostWorkers', () => () => undefined),
   },
   {
     name: 'priority-turned-round',
     title: 'the last waiting job is dispatched first',
     scenario,
     seed: 5,
-    ...inClass(JobDispatcher, 'deal', (deal) => (draft, queue, ...rest) => {
-      const { waiting } = queue.lists;
-      const restore = overrideProperty(waiting, 'first', () => [...waiting.from('')].at(-1));
-      deal(draft, queue, ...rest);
+    ...inClass(JobDispatcher, 'dispatchWaitingJobs', (dispatch) => (draft, queue, ...rest) => {
+      const { waiting } = queue.pending;
+      const restore = overrideProperty(waiting, 'first', () => [...waiting].at(-1));
+      dispatch(draft, queue, ...rest);
       restore();
     }),
   },
@@ -47,9 +51,9 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'the rate limit of a queue is reset with every revision',
     scenario,
     seed: 5,
-    ...inClass(JobDispatcher, 'deal', (deal) => (draft, queue, ...rest) => {
-      queue.begun = [];
-      deal(draft, queue, ...rest);
+    ...inClass(JobDispatcher, 'dispatchWaitingJobs', (dispatch) => (draft, queue, ...rest) => {
+      queue.recentStarts = [];
+      dispatch(draft, queue, ...rest);
     }),
   },
   {
@@ -57,9 +61,9 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'a schedule advances without adding its job',
     scenario,
     seed: 3,
-    ...inClass(JobDispatcher, 'settle', (settle) => (changes, ...rest) => {
+    ...inClass(JobDispatcher, 'completeRevision', (complete) => (changes, ...rest) => {
       const isRun = changes[0]?.key.includes('/schedule/') === true;
-      return settle(isRun ? changes.slice(0, 1) : changes, ...rest);
+      return complete(isRun ? changes.slice(0, 1) : changes, ...rest);
     }),
   },
   {
@@ -67,7 +71,11 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'a job that its worker never started loses an attempt when the worker dies',
     scenario,
     seed: 5,
-    ...inClass(JobDispatcher, 'requeue', (requeue) => (draft, queue, id) => requeue(draft, queue, id, true)),
+    ...inClass(
+      JobDispatcher,
+      'requeue',
+      (requeue) => (draft, queue, job) => requeue(draft, queue, job, { countsAsAttempt: true }),
+    ),
   },
   {
     name: 'neighbour-blamed',
@@ -77,7 +85,7 @@ export const JOB_BUGS: readonly Bug[] = [
     ...inClass(
       JobDispatcher,
       'recordCrash',
-      (record) => (draft, queue, id) => record(draft, queue, id, false),
+      (record) => (draft, queue, job) => record(draft, queue, job, { isShared: false }),
     ),
   },
   {
@@ -87,9 +95,9 @@ export const JOB_BUGS: readonly Bug[] = [
     seed: 31,
     ...inClass(
       JobDispatcher,
-      'settle',
-      (settle) => (changes, moment, settlement) =>
-        settle(changes, moment, { ...settlement, replaced: undefined }),
+      'completeRevision',
+      (complete) => (changes, moment, triggers) =>
+        complete(changes, moment, { ...triggers, replaced: undefined }),
     ),
   },
 ];

@@ -49,7 +49,8 @@ export class RevisionCommitter {
    * its steps, so without a limit a small command could create an arbitrarily large revision.
    */
   checkDeletedSteps(changes: readonly (Change | DeleteSet)[], replaced?: ReplacedJobs): CommandResult | null {
-    if (this.jobDispatcher.deletedSteps(changes.filter(isSingle), replaced) <= DELETED_STEPS_MAX) return null;
+    if (this.jobDispatcher.countDeletedSteps(changes.filter(isSingle), replaced) <= DELETED_STEPS_MAX)
+      return null;
     const message = `these jobs have more than ${DELETED_STEPS_MAX} steps together: delete them in parts`;
     return errorResult('KVD_TOO_LARGE', message);
   }
@@ -83,7 +84,11 @@ export class RevisionCommitter {
     triggers: DispatchTriggers,
   ): readonly Change[] {
     if (this.model.slotLevel >= JOBS_LEVEL)
-      return this.jobDispatcher.settle(changes, { clusterMs: this.model.clusterMs, wallMs }, triggers);
+      return this.jobDispatcher.completeRevision(
+        changes,
+        { clusterMs: this.model.clusterMs, wallMs },
+        triggers,
+      );
     for (const { key, after } of changes) this.model.queues.note(key, after);
     return changes;
   }

@@ -15,28 +15,23 @@ import {
   type ClusterMs,
   encodeAs,
   UsageByOwner,
-  JOURNAL_PAGE_MAX,
-  journalPrefix,
   type JournalRetention,
   JOURNALS_MAX,
-  JOURNALS_PREFIX,
-  type JournalsPage,
-  type JournalsRequest,
   LEVEL,
   list,
   numberInKey,
   OWNER_BYTES_MAX,
   record,
-  type Revision,
   str,
   uint,
 } from '@kvd/protocol';
 import type { JournalSurplus } from '@kvd/replica';
 import { decodeRecord, extendedRecord, Hash64, keyBytes, seal, type StoreOp, unseal } from '@kvd/storage';
 import { KIND_JOURNAL } from '../persistence/state-records.js';
-import { errorResult, type Failure } from '../apply/batches.js';
+import { errorResult } from '../apply/batches.js';
 import { logicalKey } from '../apply/table.js';
 import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
+import { type JournalTimeMark, lastAllocatedBy, MARKS_MAX, withTimeMark } from './time-marks.js';
 
 /**
  * The offset of a restored cluster's sequence numbers above the old ones. Its slots and revisions have the same offset.
@@ -48,15 +43,11 @@ export const RESTORE_STEP = 1_000_000_000;
  */
 const FLOOR_GRANULARITY = RESTORE_STEP / 1000;
 const CLUSTER_ID_BYTES = 32;
-/** The retention period is divided into this many time buckets. An entry's age is known to within one bucket. */
-const TIME_BUCKETS = 16;
-/** One mark for each bucket that overlaps the retention period (at most `TIME_BUCKETS` + 1), plus one older mark. */
-export const MARKS_MAX = TIME_BUCKETS + 2;
 const KEEP_ALL: JournalRetention = { keepEntries: 0, keepMs: 0 };
 
 interface StoredJournal {
   readonly last: number;
-  /** The token that created the journal (`Asker.owner`). Empty if there was no token. */
+  /** The token that created the journal (`Principal.owner`). Empty if there was no token. */
   readonly owner: string;
   readonly retention: JournalRetention;
   /** Entries above this number are contiguous. The number of entries below it is unknown. */
@@ -111,10 +102,6 @@ const SEQUENCE_BASE_KEY = '';
 export const TOO_MANY_JOURNALS = errorResult(
   'KVD_OVERLOADED',
   `there are ${JOURNALS_MAX} journals and queues`,
-);
-const NO_NUMBER = errorResult(
-  'KVD_BAD_REQUEST',
-  'somebody has put the keys of the next entries: delete those that are none',
 );
 
 export class JournalTable {
@@ -312,60 +299,6 @@ export function numberIn(key: string, level = LEVEL): NumberedKey | null {
   return key.startsWith('kvd/') ? numberInKey(keyBytes(key).toString('utf8'), level) : null;
 }
 
-/**
- * Allocates the sequence numbers for one command. They take effect when `commit()` is called, together with the
- * command's changes.
- */
-export class SequenceAllocator {
-  private readonly last = new Map<string, number>();
-  private begun = 0;
-
-  constructor(
-    private readonly table: JournalTable,
-    private readonly taker: QuotaOwner,
-  ) {}
-
-  /**
-   * Returns the next number under a prefix. `isFree` checks that no key has the number, because a client may have
-   * written keys that the table did not record.
-   */
-  next(prefix: string, isFree: (number: number) => boolean): number | Failure {
-    const before = this.last.get(prefix);
-    if (before === undefined && !this.table.has(prefix)) {
-      if (!this.table.mayBegin(this.taker, this.begun)) return TOO_MANY_JOURNALS;
-      this.begun += 1;
-    }
-    const number = firstFree((before ?? this.table.lastOf(prefix)) + 1, isFree);
-    if (number === null) return NO_NUMBER;
-    this.last.set(prefix, number);
-    return number;
-  }
-
-  commit(now: ClusterMs): void {
-    for (const [prefix, last] of this.last) this.table.give(prefix, last, this.taker, now);
-  }
-}
-
-/**
- * Returns `from` if it is free, otherwise a free number directly after a used one, or null if there is none. An
- * exponential search finds the end of a long run in few steps.
- */
-function firstFree(from: number, isFree: (number: number) => boolean): number | null {
-  if (isFree(from)) return from;
-  let taken = from;
-  let free = from + 1;
-  for (; !isFree(free); free += free - from) {
-    if (free > 2 ** 52) return null;
-    taken = free;
-  }
-  while (free - taken > 1) {
-    const middle = Math.floor((taken + free) / 2);
-    if (isFree(middle)) free = middle;
-    else taken = middle;
-  }
-  return free;
-}
-
 /** Returns the number before the first one of a journal that is created at this slot. */
 function floorAt(slot: Slot): number {
   return slot < RESTORE_STEP ? 0 : slot - (slot % FLOOR_GRANULARITY);
@@ -408,51 +341,4 @@ function hashOfBase({ cluster, floor }: SequenceBase): Hash64 {
   scratch.mix(crc32(cluster));
   scratch.mix(floor);
   return scratch;
-}
-
-// Time marks: a compact record of when a journal's numbers were allocated, used to find the entries older than a given
-// time.
-
-/** Records that all numbers up to `last` had been allocated by this time. */
-export interface JournalTimeMark {
-  readonly last: number;
-  readonly clusterMs: ClusterMs;
-}
-
-/**
- * Returns the marks in ascending order, with the new one added. Returns none if `keepMs` is 0, because entry ages are
- * then not needed.
- */
-export function withTimeMark(
-  marks: readonly JournalTimeMark[],
-  next: JournalTimeMark,
-  keepMs: number,
-): readonly JournalTimeMark[] {
-  if (keepMs === 0) return [];
-  const bucketMs = Math.ceil(keepMs / TIME_BUCKETS);
-  const bucketOf = ({ clusterMs }: JournalTimeMark): number => Math.floor(clusterMs / bucketMs);
-  const earlier = marks.filter((mark) => bucketOf(mark) < bucketOf(next));
-  // The newest of the expired marks subsumes the others.
-  const old = earlier.findLastIndex(({ clusterMs }) => clusterMs + keepMs <= next.clusterMs);
-  return [...earlier.slice(Math.max(0, old)), next];
-}
-
-/** Returns the last number known to have been allocated by this time, or 0 if there is none. */
-export function lastAllocatedBy(marks: readonly JournalTimeMark[], clusterMs: ClusterMs): number {
-  return marks.findLast((mark) => mark.clusterMs <= clusterMs)?.last ?? 0;
-}
-
-/** Lists journals. */
-export function journalsPage(
-  table: JournalTable,
-  { after }: Pick<JournalsRequest, 'after'>,
-  revision: Revision,
-): JournalsPage {
-  const behind = after === '' ? '' : journalPrefix(after);
-  const found = table.prefixes(JOURNALS_PREFIX, behind, JOURNAL_PAGE_MAX + 1);
-  const journals = found.slice(0, JOURNAL_PAGE_MAX).map((prefix) => {
-    const name = prefix.slice(JOURNALS_PREFIX.length, -1);
-    return { name, last: table.lastOf(prefix), ...table.retentionOf(prefix) };
-  });
-  return { type: 'journals', journals, more: found.length > journals.length, revision };
 }

@@ -15,7 +15,7 @@ import type { RevisionCommitter } from '../apply/revision-committer.js';
 import type { StateModel } from '../apply/state-model.js';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import { recordSequenceNumber } from '../journal/apply-journal.js';
-import { SequenceAllocator } from '../journal/journal-table.js';
+import { SequenceAllocator } from '../journal/sequence-allocator.js';
 import { type ExactlyOnce, mayChange } from '../session/exactly-once.js';
 import { largeBytesOf, type Session } from '../session/session-table.js';
 import { CommandTally, liveIn, type PreparedRanges, type SlotTally } from './delete-ranges.js';

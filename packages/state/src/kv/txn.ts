@@ -20,7 +20,7 @@ import {
   type TxnOperationResult,
 } from '@kvd/protocol';
 import { asBuffer, keyBytes, keyText } from '@kvd/storage';
-import { freeOrder } from '../queue/free-order.js';
+import { freePosition } from '../queue/free-position.js';
 import type { ReplacedJobs } from '../queue/job-dispatcher.js';
 import { changesOfMove, jobFields } from '../queue/job-changes.js';
 import type { QueueIndex } from '../queue/queue-index.js';
@@ -28,7 +28,7 @@ import { asText, prefixOf } from '../queue/queue-keys.js';
 import type { QueueTable } from '../queue/queue-table.js';
 import { type Change, entryOf, type KvRecord, leaseOf, valueOf } from './kv-record.js';
 import { errorResult, type Failure, type RangeRead } from '../apply/batches.js';
-import type { SequenceAllocator } from '../journal/journal-table.js';
+import type { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { KeySpace } from './key-space.js';
 import { isDeletedIn, DeleteSet } from './delete-set.js';
 
@@ -218,9 +218,10 @@ class Branch {
     const job = keyText(Buffer.from(jobs + name));
     const { wallMs, level, queues } = this.call;
     const queueIndex = level < JOBS_LEVEL ? undefined : queues.get(asText(queue));
-    const isOver = queueIndex?.isOver(asText(name), wallMs) === true;
+    const isIdReusable = queueIndex?.isIdReusable(asText(name), wallMs) === true;
     const inBranch = this.jobs?.get(job);
-    const added = inBranch === undefined ? isOver || this.recordOf(job) === null : inBranch === 'finished';
+    const added =
+      inBranch === undefined ? isIdReusable || this.recordOf(job) === null : inBranch === 'finished';
     this.results.push({ type: 'enqueued', id: name, added });
     if (!added) return null;
     const rest = `,${jobFields(operation, level < JOBS_LEVEL ? null : wallMs)}}`;
@@ -236,7 +237,7 @@ class Branch {
     const failure =
       this.write(jobs + name, record) ?? this.write(prefix + keySuffixOf(number), Buffer.from(name));
     if (failure !== null) return failure;
-    if (!queues.isStrict) return isOver ? this.clear(queueIndex as QueueIndex, asText(name)) : null;
+    if (!queues.isStrict) return isIdReusable ? this.clear(queueIndex as QueueIndex, asText(name)) : null;
     this.noteJob(job, 'added');
     if (queueIndex?.hasKeysOf(asText(name)) === true) {
       this.replaced ??= new Map();
@@ -264,25 +265,26 @@ class Branch {
     const { wallMs, numbers, queues } = this.call;
     const id = asText(operation.id);
     const queue = queues.get(asText(name));
-    const job = `${prefixOf(asText(name))}job/${id}`;
+    const jobKey = `${prefixOf(asText(name))}job/${id}`;
     // The index still describes the job that had the id before this branch replaced it.
-    const location = this.jobs?.get(job) === 'added' ? undefined : queue?.locationOf(id);
-    const isHeld = location?.state === 'running' && (claim === 0 || claim === queue?.claimOf(id));
+    const job = this.jobs?.get(jobKey) === 'added' ? undefined : queue?.findJob(id);
+    // A claim of 0 means that an operator moves the job, not the worker that holds it.
+    const isHeld = job?.state === 'running' && (claim === 0 || claim === job.claim);
     const mayRequeue =
-      to === 'waiting' && claim === 0 && (location?.state === 'failed' || location?.state === 'delayed');
+      (job?.state === 'failed' || job?.state === 'delayed') && to === 'waiting' && claim === 0;
     const moved = isHeld || mayRequeue;
     this.results.push({ type: 'job-moved', moved });
-    if (!moved || queue === undefined || location === undefined) return null;
-    const order = freeOrder(queue, location.order, numbers);
-    if (typeof order !== 'string') return order;
+    if (!moved || queue === undefined) return null;
+    const position = freePosition(queue, job.position, numbers);
+    if (!('rank' in position)) return position;
     const prefix = prefixOf(queue.name);
     const tries = isDeletedIn(this.deleted, `${prefix}tries/${id}`) ? 0 : (queue.extras.of(id).tries ?? 0);
     const { isStrict } = queues;
-    for (const [key, value] of changesOfMove(operation, { ...location, order, tries, wallMs, isStrict })) {
+    for (const [key, value] of changesOfMove(operation, { job, position, tries, wallMs, isStrict })) {
       const failure = this.changeTo(prefix + key, value);
       if (failure !== null) return failure;
     }
-    if (isStrict && to === 'done' && keepMs === 0) this.noteJob(job, 'finished');
+    if (isStrict && to === 'done' && keepMs === 0) this.noteJob(jobKey, 'finished');
     return null;
   }
 

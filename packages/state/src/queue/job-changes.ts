@@ -1,7 +1,7 @@
 /** Job state transitions: computes how transaction operations change the keys of a job (JOBS.md, "Keys"). Pure. */
 import { type Enqueue, jobPositionKey, type MoveJob, STRICT_QUEUES_LEVEL } from '@kvd/protocol';
-import type { JobLocation } from './queue-index.js';
-import { asText } from './queue-keys.js';
+import { type DelayedJob, type FailedJob, type RunningJob, stateKeyOf } from './indexed-job.js';
+import { formatPosition, positionFields, type QueuePosition } from './queue-position.js';
 
 /** A result is retained for at least this long, even if the job id becomes reusable immediately. */
 const RESULT_RETENTION_MIN_MS = 60_000;
@@ -19,14 +19,17 @@ export function jobFields({ attempts, backoffMs, terms }: Enqueue, addedMs: numb
     ...(keepMs > 0 && { keepMs }),
     ...(addedMs !== null && { addedMs }),
   };
-  return JSON.stringify(fields).slice(1, -1);
+  return membersOf(fields);
 }
 
 /** A key relative to the queue's prefix, and its new value. */
 type KeyChange = readonly [key: string, value: Uint8Array | null];
 
-/** The job's location, with the position that it gets if it is requeued. */
-export interface MovedJob extends JobLocation {
+/** A job that is about to move to another state, and what the move depends on. */
+export interface MovedJob {
+  readonly job: DelayedJob | RunningJob | FailedJob;
+  /** The position that it gets if it is requeued. */
+  readonly position: QueuePosition;
   /** The number of attempts that have ended so far. */
   readonly tries: number;
   readonly wallMs: number;
@@ -34,39 +37,58 @@ export interface MovedJob extends JobLocation {
   readonly isStrict: boolean;
 }
 
+/** `value` is the job's error or result, as JSON. It is copied into the new record without being parsed. */
 export function changesOfMove(
-  { to, delayMs, keepMs, value, id: name }: MoveJob,
-  { key, state, order, startMs, tries, wallMs, isStrict }: MovedJob,
+  { to, delayMs, keepMs, value, id: clientId }: MoveJob,
+  { job, position, tries, wallMs, isStrict }: MovedJob,
 ): readonly KeyChange[] {
-  const id = asText(name);
-  const left: KeyChange = [key, null];
-  const waits = (dueMs: number): KeyChange => [jobPositionKey(order, dueMs), Buffer.from(name)];
+  const { id } = job;
+  const oldKey = stateKeyOf(job);
+  const leaveOldState: KeyChange = [oldKey, null];
+  const requeueAt = (dueMs: number): KeyChange => [
+    jobPositionKey(formatPosition(position), dueMs),
+    Buffer.from(clientId),
+  ];
   const dueMs = delayMs === 0 ? 0 : wallMs + delayMs;
+  const startMs = job.state === 'running' ? job.startMs : undefined;
   switch (to) {
     case 'waiting': {
-      const counts = isStrict ? ['tries', 'crashes'] : ['tries'];
-      const reset = state === 'failed' ? counts.map((kind): KeyChange => [`${kind}/${id}`, null]) : [];
-      const next = waits(isStrict ? dueMs : 0);
+      const counters = isStrict ? ['tries', 'crashes'] : ['tries'];
+      const reset = job.state === 'failed' ? counters.map((kind): KeyChange => [`${kind}/${id}`, null]) : [];
+      const requeue = requeueAt(isStrict ? dueMs : 0);
       // A delayed job may be delayed again to the same time.
-      return next[0] === key ? [next] : [left, ...reset, next];
+      return requeue[0] === oldKey ? [requeue] : [leaveOldState, ...reset, requeue];
     }
     case 'delayed':
-      return [left, [`tries/${id}`, Buffer.from(String(tries + 1))], [`error/${id}`, value], waits(dueMs)];
+      return [
+        leaveOldState,
+        [`tries/${id}`, Buffer.from(String(tries + 1))],
+        [`error/${id}`, value],
+        requeueAt(dueMs),
+      ];
     case 'failed': {
-      const place = { place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
-      const rest = `,${JSON.stringify({ failedMs: wallMs, ...place, startMs }).slice(1)}`;
+      const fields = membersOf({ failedMs: wallMs, ...positionFields(position), startMs });
       const error = value.length === 0 ? Buffer.from('null') : value;
-      return [left, [`failed/${id}`, Buffer.concat([Buffer.from('{"error":'), error, Buffer.from(rest)])]];
+      return [leaveOldState, [`failed/${id}`, surround('{"error":', error, `,${fields}}`)]];
     }
     case 'done': {
-      if (value.length === 0 && keepMs === 0) return [left, [`job/${id}`, null]];
+      if (value.length === 0 && keepMs === 0) return [leaveOldState, [`job/${id}`, null]];
       const untilMs = wallMs + Math.max(keepMs, RESULT_RETENTION_MIN_MS);
-      const head = JSON.stringify({ untilMs, keepMs, endMs: wallMs, startMs }).slice(0, -1);
-      const result = value.length === 0 ? '}' : ',"result":';
-      const end = value.length === 0 ? '' : '}';
-      return [left, [`done/${id}`, Buffer.concat([Buffer.from(head + result), value, Buffer.from(end)])]];
+      const fields = membersOf({ untilMs, keepMs, endMs: wallMs, startMs });
+      const record =
+        value.length === 0 ? Buffer.from(`{${fields}}`) : surround(`{${fields},"result":`, value, '}');
+      return [leaveOldState, [`done/${id}`, record]];
     }
   }
+}
+
+/** Serializes an object as JSON, without its braces. */
+function membersOf(fields: object): string {
+  return JSON.stringify(fields).slice(1, -1);
+}
+
+function surround(before: string, bytes: Uint8Array, after: string): Buffer {
+  return Buffer.concat([Buffer.from(before), bytes, Buffer.from(after)]);
 }
 
 const WORKER_WRITTEN_KEYS =

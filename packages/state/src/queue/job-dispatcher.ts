@@ -1,38 +1,49 @@
 /**
- * The job dispatcher. When a revision's changes touch a queue, it appends the changes that follow from them, so that
- * everything commits as one revision (JOBS.md).
+ * The job dispatcher: assigns waiting jobs to workers, and requeues the jobs of workers that were lost (JOBS.md).
+ *
+ * Workers do not compete for jobs. Whenever a command changes a queue's keys, for example by adding a job, finishing one
+ * or expiring a worker's lease, the dispatcher adds the changes that follow from it to the same revision. A worker
+ * learns of its jobs through a long poll (jobs-page.ts).
+ *
+ * The dispatcher reads a queue through its index and writes keys to a draft of the revision. Each write updates the
+ * index at once, which is how the loops below make progress.
  *
  * Rule: jobs are dispatched in queue order to workers that are registered and have spare concurrency, and a job is in
- *   only one place at a time.
+ *   only one state at a time.
  * Rule: only the keys and the batch are read, and the number of job moves per revision is bounded. The leader detects
- *   any remaining work and proposes a command to continue it.
+ *   any remaining work and proposes a command to continue it (queue-timers.ts).
  */
-import { JOB_ATTEMPTS, journalDigits, LEVEL } from '@kvd/protocol';
+import { JOB_ATTEMPTS, LEVEL } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
-import { type JournalTable, SequenceAllocator } from '../journal/journal-table.js';
-import type { KeySpace } from '../kv/key-space.js';
+import { compareText } from '@kvd/storage';
 import type { QuotaOwner } from '../auth/quota-owner.js';
+import type { JournalTable } from '../journal/journal-table.js';
+import { SequenceAllocator } from '../journal/sequence-allocator.js';
+import type { KeySpace } from '../kv/key-space.js';
 import type { Change } from '../kv/kv-record.js';
-import { remainingJobStarts, withJobStarts } from './rate-limit.js';
 import { afterCrash } from './crashes.js';
-import { RevisionDraft } from './draft.js';
-import { freeOrder } from './free-order.js';
-import { type QueueIndex, splitEntry, TIME_DIGITS } from './queue-index.js';
-import { prefixOf, queueKeyOf } from './queue-keys.js';
+import { freePosition } from './free-position.js';
+import { type DelayedJob, isDue, type RunningJob, stateKeyOf } from './indexed-job.js';
+import type { QueueIndex } from './queue-index.js';
+import { keyIn, queueKeyOf } from './queue-keys.js';
+import { positionFields } from './queue-position.js';
 import type { QueueTable } from './queue-table.js';
+import { remainingJobStarts, withJobStarts } from './rate-limit.js';
 import { parseAttempts } from './records.js';
+import { RevisionDraft } from './revision-draft.js';
 import type { Worker } from './worker-pool.js';
 
-/** The maximum number of jobs that a revision moves, in addition to those that its commands name. */
+/** The maximum number of jobs that a revision moves between states, in addition to those that its command names. */
 export const MOVES_MAX = 1_024;
 /** A larger job is not read when its worker is lost, because that worker may have had a thousand of them. */
 const READ_JOB_BYTES_MAX = 64 * 1024;
 /** The quota owner used to allocate a new sequence number for a job whose position is occupied. */
 const STATE_MACHINE_OWNER: QuotaOwner = { owner: '', isReplica: true, level: LEVEL };
 
-/** The keys `job/ID` that now belong to new jobs, each with the key under which its new job waits. */
+/** The jobs whose ids a transaction has reused. Maps each key `job/ID` to the key under which the new job waits. */
 export type ReplacedJobs = ReadonlyMap<string, string>;
 
+/** What the dispatcher has to act on besides the changed keys. */
 export interface DispatchTriggers {
   /** Queues whose timers have fired. */
   readonly due?: readonly QueueIndex[];
@@ -40,174 +51,214 @@ export interface DispatchTriggers {
 }
 
 export class JobDispatcher {
+  /** What is left of MOVES_MAX in the current revision. */
   private movesLeft = 0;
 
   constructor(
     private readonly space: KeySpace,
     private readonly journals: JournalTable,
-    private readonly table: QueueTable,
+    private readonly queues: QueueTable,
   ) {}
 
   /**
-   * Returns the changes together with all that follow from them. They are already indexed in the queue table, so the
-   * caller must commit them.
+   * Returns a command's changes together with all that follow from them. The queue indexes already reflect the result,
+   * so the caller must commit it.
    */
-  settle(
+  completeRevision(
     changes: readonly Change[],
-    moment: ClockReading,
+    now: ClockReading,
     { due = [], replaced }: DispatchTriggers,
   ): readonly Change[] {
-    const draft = new RevisionDraft(this.space, this.table, changes);
-    for (const [job, waiting] of replaced ?? []) this.forget(draft, job, waiting);
-    for (const { key, after } of changes) if (after === null) this.forget(draft, key);
+    const draft = new RevisionDraft(this.space, this.queues, changes);
+
+    // 1. Clean up after the jobs that the command replaced or deleted.
+    for (const [jobKey, newStateKey] of replaced ?? []) this.cleanUpJob(draft, jobKey, newStateKey);
+    for (const { key, after } of changes) {
+      if (after === null) this.cleanUpJob(draft, key);
+    }
+
+    // 2. Run the timers.
     this.movesLeft = MOVES_MAX;
-    for (const queue of due) this.processDueJobs(draft, queue, moment);
-    // Reset the budget, so that workers do not stay idle while very many jobs become due.
-    if (this.table.isStrict) this.movesLeft = MOVES_MAX;
+    for (const queue of due) {
+      this.promoteDelayedJobs(draft, queue, now.wallMs);
+      this.deleteExpiredJobs(draft, queue, now.wallMs);
+    }
+
+    // 3. Give the workers jobs. This has its own budget, so that they do not stay idle while very many jobs become due.
+    if (this.queues.isStrict) this.movesLeft = MOVES_MAX;
     for (const queue of new Set([...draft.queues, ...due])) {
-      this.takeBack(draft, queue);
-      this.deal(draft, queue, moment);
+      this.requeueJobsOfLostWorkers(draft, queue);
+      this.dispatchWaitingJobs(draft, queue, now);
     }
     return draft.list;
   }
 
-  /** How many stored steps settle() would delete together with their jobs. */
-  deletedSteps(changes: readonly Change[], replaced: ReplacedJobs | undefined): number {
+  /** Returns how many stored steps `completeRevision()` would delete together with their jobs. Changes nothing. */
+  countDeletedSteps(changes: readonly Change[], replaced: ReplacedJobs | undefined): number {
     let steps = 0;
     for (const { key, after } of changes) {
-      const found = after === null || replaced?.has(key) === true ? queueKeyOf(key) : null;
-      if (found?.kind === 'job') steps += this.table.get(found.queue)?.extras.of(found.rest).steps?.size ?? 0;
+      if (after !== null && replaced?.has(key) !== true) continue;
+      const queueKey = queueKeyOf(key);
+      if (queueKey?.kind === 'job')
+        steps += this.queues.get(queueKey.queue)?.extras.stepCount(queueKey.rest) ?? 0;
     }
     return steps;
   }
 
   /**
-   * Deletes the other keys of a deleted or replaced job, except for `kept`. If the job is running, its worker is
-   * notified.
+   * If `key` is a `job/ID`, deletes all other keys of that job except `keptKey`. If the job was running, notifies its
+   * worker, which aborts the handler.
    */
-  private forget(draft: RevisionDraft, key: string, kept?: string): void {
-    const found = queueKeyOf(key);
-    if (found?.kind !== 'job') return;
-    const { queue: name, rest: id } = found;
-    const queue = this.table.get(name);
+  private cleanUpJob(draft: RevisionDraft, key: string, keptKey?: string): void {
+    const queueKey = queueKeyOf(key);
+    if (queueKey?.kind !== 'job') return;
+    const queue = this.queues.get(queueKey.queue);
     if (queue === undefined) return;
-    const prefix = prefixOf(name);
-    const worker = queue.workerOf(id);
-    for (const each of queue.keysOf(id)) if (prefix + each !== kept) draft.delete(prefix + each);
-    if (worker === undefined || (this.table.isStrict && queue.workers.get(worker)?.isThere !== true)) return;
-    draft.touch(`${prefix}worker/${worker}`);
+    const id = queueKey.rest;
+    const running = queue.running.get(id);
+    for (const relativeKey of queue.keysOf(id)) {
+      const otherKey = keyIn(queue, relativeKey);
+      if (otherKey !== keptKey) draft.delete(otherKey);
+    }
+    if (running === undefined) return;
+    if (this.queues.isStrict && queue.workers.get(running.worker)?.isRegistered !== true) return;
+    draft.touch(keyIn(queue, `worker/${running.worker}`));
   }
 
-  /** Promotes delayed jobs that are due, and deletes finished jobs whose retention has expired. */
-  private processDueJobs(draft: RevisionDraft, queue: QueueIndex, { wallMs }: ClockReading): void {
-    const { name, lists } = queue;
-    const end = journalDigits(wallMs + 1);
-    for (let next = lists.delayed.first; next !== undefined && next < end; next = lists.delayed.first) {
-      if (!this.consumeMove()) return;
-      const [position, id] = splitEntry(next);
-      draft.delete(`${prefixOf(name)}later/${position}`);
-      this.wait(draft, queue, id, position.slice(TIME_DIGITS + 1));
-    }
-    for (let next = lists.done.first; next !== undefined && next < end; next = lists.done.first) {
-      if (!this.consumeMove()) return;
-      const [, id] = splitEntry(next);
-      const job = `${prefixOf(name)}job/${id}`;
-      this.movesLeft -= queue.extras.of(id).steps?.size ?? 0;
-      draft.delete(job);
-      this.forget(draft, job);
+  /** Moves the delayed jobs that are due to the waiting list. */
+  private promoteDelayedJobs(draft: RevisionDraft, queue: QueueIndex, wallMs: number): void {
+    for (;;) {
+      const job = queue.pending.delayed.first;
+      if (job === undefined || !isDue(job, wallMs) || !this.tryConsumeMove()) return;
+      draft.delete(keyIn(queue, stateKeyOf(job)));
+      this.addToWaiting(draft, queue, job);
     }
   }
 
-  /** Requeues the jobs of workers that are gone. */
-  takeBack(draft: RevisionDraft, queue: QueueIndex): void {
-    const { workers } = queue;
-    for (let name = workers.gone.first; name !== undefined; name = workers.gone.first) {
-      const worker = workers.get(name) as Worker;
-      const ids = [...worker.jobs.keys()].sort();
-      if (this.table.isStrict) {
-        if (!this.consumeMove()) return;
-        // Requeue them all at once: whether a job ran alone can be determined only while the others are still assigned.
-        this.requeueWorkerJobs(draft, queue, name, ids.slice(0, MOVES_MAX));
-        continue;
+  /** Deletes the done jobs whose retention has expired. */
+  private deleteExpiredJobs(draft: RevisionDraft, queue: QueueIndex, wallMs: number): void {
+    for (;;) {
+      const job = queue.done.inOrder.first;
+      if (job === undefined || !isDue(job, wallMs) || !this.tryConsumeMove()) return;
+      // Each step is another key to delete.
+      this.movesLeft -= queue.extras.stepCount(job.id);
+      const jobKey = keyIn(queue, `job/${job.id}`);
+      draft.delete(jobKey);
+      this.cleanUpJob(draft, jobKey);
+    }
+  }
+
+  /** Requeues the jobs of workers whose lease has ended. BullMQ calls these stalled jobs. */
+  requeueJobsOfLostWorkers(draft: RevisionDraft, queue: QueueIndex): void {
+    for (;;) {
+      const name = queue.workers.lost.first;
+      if (name === undefined) return;
+      const worker = queue.workers.get(name) as Worker;
+      const jobs = [...worker.jobs.values()].sort((a, b) => compareText(a.id, b.id));
+      if (this.queues.isStrict) {
+        if (!this.tryConsumeMove()) return;
+        this.removeLostWorker(draft, queue, worker, jobs.slice(0, MOVES_MAX));
+      } else {
+        // As in release 0.4.0: every job loses an attempt, and no crash is recorded.
+        for (const job of jobs) {
+          if (!this.tryConsumeMove()) return;
+          this.requeue(draft, queue, job, { countsAsAttempt: true });
+        }
       }
-      for (const id of ids) {
-        if (!this.consumeMove()) return;
-        this.requeue(draft, queue, id, true);
-      }
     }
   }
 
-  /** An attempt counts only if its handler had started. */
-  private requeueWorkerJobs(
+  /**
+   * Requeues these jobs of a lost worker, and deletes the worker's remaining keys once it has no more. A job loses an
+   * attempt only if its handler had started. The jobs move together, even beyond the budget: whether a job ran alone
+   * can be determined only while the others are still assigned.
+   */
+  private removeLostWorker(
     draft: RevisionDraft,
     queue: QueueIndex,
-    name: string,
-    ids: readonly string[],
+    worker: Worker,
+    jobs: readonly RunningJob[],
   ): void {
-    const prefix = prefixOf(queue.name);
-    const { jobs, startedThrough, isOffline } = queue.workers.get(name) as Worker;
-    const started = new Set(ids.filter((id) => (jobs.get(id) as number) <= (startedThrough ?? Infinity)));
-    for (const id of ids) {
-      if (started.has(id)) this.recordCrash(draft, queue, id, started.size > 1);
-      this.requeue(draft, queue, id, started.has(id));
+    const { name, startedThrough, isOffline } = worker;
+    const hasStarted = ({ claim }: RunningJob): boolean => startedThrough === null || claim <= startedThrough;
+    const isShared = jobs.filter(hasStarted).length > 1;
+    for (const job of jobs) {
+      if (hasStarted(job)) this.recordCrash(draft, queue, job, { isShared });
+      this.requeue(draft, queue, job, { countsAsAttempt: hasStarted(job) });
     }
-    this.movesLeft -= ids.length;
-    if (jobs.size > 0) return;
-    if (isOffline) draft.delete(`${prefix}offline/${name}`);
-    if (startedThrough !== null) draft.delete(`${prefix}started/${name}`);
+    this.movesLeft -= jobs.length;
+    if (worker.jobs.size > 0) return;
+    if (isOffline) draft.delete(keyIn(queue, `offline/${name}`));
+    if (startedThrough !== null) draft.delete(keyIn(queue, `started/${name}`));
   }
 
-  recordCrash(draft: RevisionDraft, queue: QueueIndex, id: string, isShared: boolean): void {
-    const prefix = prefixOf(queue.name);
+  /** Records that the job's worker was lost during an attempt. `isShared`: the worker had started other jobs, too. */
+  recordCrash(
+    draft: RevisionDraft,
+    queue: QueueIndex,
+    { id }: RunningJob,
+    { isShared }: { readonly isShared: boolean },
+  ): void {
     const { tries, crashes } = queue.extras.of(id);
-    const job = draft.valueOf(`${prefix}job/${id}`, READ_JOB_BYTES_MAX);
-    const attempts = job === null ? JOB_ATTEMPTS : parseAttempts(job);
+    const value = draft.valueOf(keyIn(queue, `job/${id}`), READ_JOB_BYTES_MAX);
+    const attempts = value === null ? JOB_ATTEMPTS : parseAttempts(value);
     const record = afterCrash(crashes, { attempt: (tries ?? 0) + 1, attempts, isShared });
-    draft.put(`${prefix}crashes/${id}`, JSON.stringify(record));
+    draft.put(keyIn(queue, `crashes/${id}`), JSON.stringify(record));
   }
 
-  /** Moves a running job back to its position in the queue. */
-  requeue(draft: RevisionDraft, queue: QueueIndex, id: string, isCounted: boolean): void {
-    const prefix = prefixOf(queue.name);
-    const order = queue.locationOf(id)?.order ?? '';
-    const tries = queue.extras.of(id).tries ?? 0;
-    draft.delete(`${prefix}running/${id}`);
-    if (isCounted) draft.put(`${prefix}tries/${id}`, String(tries + 1));
-    this.wait(draft, queue, id, order);
+  /** Moves a running job back to the waiting list. */
+  requeue(
+    draft: RevisionDraft,
+    queue: QueueIndex,
+    job: RunningJob,
+    { countsAsAttempt }: { readonly countsAsAttempt: boolean },
+  ): void {
+    const tries = queue.extras.of(job.id).tries ?? 0;
+    draft.delete(keyIn(queue, stateKeyOf(job)));
+    if (countsAsAttempt) draft.put(keyIn(queue, `tries/${job.id}`), String(tries + 1));
+    this.addToWaiting(draft, queue, job);
   }
 
-  deal(draft: RevisionDraft, queue: QueueIndex, { clusterMs, wallMs }: ClockReading): void {
-    const { name, limit } = queue;
+  /** Assigns waiting jobs to workers, until there are no more of either or the rate limit is reached. */
+  dispatchWaitingJobs(draft: RevisionDraft, queue: QueueIndex, { clusterMs, wallMs }: ClockReading): void {
     if (queue.nextAssignment === undefined) return;
-    const prefix = prefixOf(name);
-    const allowedStarts = remainingJobStarts(limit, queue.begun, clusterMs);
+    const { rateLimit } = queue;
+    const allowedStarts = remainingJobStarts(rateLimit, queue.recentStarts, clusterMs);
     let dispatched = 0;
     while (dispatched < allowedStarts) {
-      const next = queue.nextAssignment;
-      if (next === undefined || !this.consumeMove()) break;
-      const { id, order, worker } = next;
-      draft.delete(`${prefix}ready/${order}`);
-      // This key was written by hand: the job does not exist, or is also in another state.
-      if (queue.locationOf(id) !== undefined || !draft.has(`${prefix}job/${id}`)) continue;
-      const place = Number(order.slice(-16));
-      const rank = order.length > 16 ? { order } : {};
-      draft.put(`${prefix}running/${id}`, JSON.stringify({ worker, place, ...rank, startMs: wallMs }));
+      const assignment = queue.nextAssignment;
+      if (assignment === undefined || !this.tryConsumeMove()) break;
+      const { job, worker } = assignment;
+      draft.delete(keyIn(queue, stateKeyOf(job)));
+      // Drop a hand-written entry whose job is also in another state, or does not exist.
+      if (queue.findJob(job.id) !== undefined || !draft.has(keyIn(queue, `job/${job.id}`))) continue;
+      const running = { worker, ...positionFields(job.position), startMs: wallMs };
+      draft.put(keyIn(queue, `running/${job.id}`), JSON.stringify(running));
       dispatched += 1;
     }
-    if (limit !== null && dispatched > 0)
-      draft.put(`${prefix}begun`, JSON.stringify(withJobStarts(limit, queue.begun, clusterMs, dispatched)));
+    if (rateLimit !== null && dispatched > 0) {
+      const recentStarts = withJobStarts(rateLimit, queue.recentStarts, clusterMs, dispatched);
+      draft.put(keyIn(queue, 'begun'), JSON.stringify(recentStarts));
+    }
   }
 
   /** Puts the job in the waiting list at its old position, or at the end if another job has that position. */
-  wait(draft: RevisionDraft, queue: QueueIndex, id: string, order: string): void {
+  addToWaiting(
+    draft: RevisionDraft,
+    queue: QueueIndex,
+    { id, position: old }: DelayedJob | RunningJob,
+  ): void {
     const numbers = new SequenceAllocator(this.journals, STATE_MACHINE_OWNER);
-    const free = freeOrder(queue, order, numbers);
-    if (typeof free === 'string')
-      draft.put(`${prefixOf(queue.name)}ready/${free}`, Buffer.from(id, 'latin1'));
+    const position = freePosition(queue, old, numbers);
+    if ('rank' in position) {
+      draft.put(keyIn(queue, stateKeyOf({ state: 'waiting', id, position })), Buffer.from(id, 'latin1'));
+    }
+    // The time matters only for the retention of journals, which queues do not have.
     numbers.commit(0);
   }
 
-  private consumeMove(): boolean {
+  /** Returns false if the revision may not move another job. */
+  private tryConsumeMove(): boolean {
     this.movesLeft -= 1;
     return this.movesLeft >= 0;
   }

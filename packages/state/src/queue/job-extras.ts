@@ -5,6 +5,7 @@ export interface JobExtras {
   /** The number of attempts that ended without finishing the job. Null if there is no `tries` key. */
   tries: number | null;
   crashes: CrashRecord | null;
+  /** Whether the keys `error/ID`, `notes/ID` and `done/ID` exist. */
   hasError: boolean;
   hasNotes: boolean;
   hasDone: boolean;
@@ -34,6 +35,10 @@ export class JobExtrasIndex {
 
   of(id: string): Readonly<JobExtras> {
     return this.byId.get(id) ?? NONE;
+  }
+
+  stepCount(id: string): number {
+    return this.of(id).steps?.size ?? 0;
   }
 
   update(id: string, change: Partial<JobExtras>): void {

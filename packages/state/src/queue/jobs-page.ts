@@ -8,6 +8,7 @@ import {
   WORKER_CONCURRENCY_MAX,
   type JobsPage,
   type JobsRequest,
+  type JobState,
   jsonMembers,
   PAGE_BYTES_MAX,
   type StoredJob,
@@ -17,8 +18,11 @@ import {
 import { asBuffer } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { valueOf } from '../kv/kv-record.js';
+import { type IndexedJob, stateKeyOf } from './indexed-job.js';
+import { cursorOf, jobsFrom } from './job-cursor.js';
+import { byPosition } from './job-lists.js';
 import { notesForWorker } from './job-notes.js';
-import { type JobLocation, type QueueIndex, splitEntry, TIME_DIGITS } from './queue-index.js';
+import type { QueueIndex } from './queue-index.js';
 import { asName, asText, isId, prefixOf } from './queue-keys.js';
 import { fieldsIn, asNonNegativeInteger } from './records.js';
 import type { Worker } from './worker-pool.js';
@@ -30,53 +34,87 @@ const JOB_BYTES_MAX = 2 * VALUE_BYTES_MAX + 64 * 1024;
 
 /** Returns null if the request is a long poll that has nothing to return yet. */
 export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | null {
-  const { of, name, after, limit } = request;
   const queue = model.queues.get(asText(request.queue));
-  const reader = queue === undefined ? null : new JobReader(model, queue);
-  const page = (jobs: readonly StoredJob[], next: string | null = null): JobsPage => {
-    return { type: 'jobs', jobs, next, revision: model.revision };
-  };
-  if (of === 'worker') {
-    const worker = queue?.workers.get(asText(name));
-    if (reader !== null && worker?.isThere === true) {
-      const isTouched = worker.touched > after;
-      const jobs = jobsOfWorker(worker, after, isTouched, reader);
-      return jobs.length === 0 && !isTouched ? null : page(jobs, isTouched ? null : '');
-    }
+  const name = asText(request.name);
+  let contents: PageContents | null;
+  if (request.of === 'worker') contents = pollWorker(model, queue, name, request.after);
+  else if (request.of === 'one') contents = pollJob(model, queue, name, request.after);
+  else contents = listJobs(model, queue, request.of, name, request.limit);
+  return contents && { type: 'jobs', ...contents, revision: model.revision };
+}
+
+type PageContents = Pick<JobsPage, 'jobs' | 'next'>;
+
+/**
+ * A worker's long poll for what has changed since the revision `after`. In the response, `next` is null if the page lists
+ * all of the worker's jobs, empty if it lists only the new ones, and WORKER_GONE if the worker is not registered.
+ */
+function pollWorker(
+  model: StateModel,
+  queue: QueueIndex | undefined,
+  name: string,
+  after: number,
+): PageContents | null {
+  const worker = queue?.workers.get(name);
+  if (queue === undefined || worker?.isRegistered !== true) {
     // A lagging replica may not have the worker's key yet.
-    return after > 0 && model.revision > after ? page([], WORKER_GONE) : null;
+    return after > 0 && model.revision > after ? { jobs: [], next: WORKER_GONE } : null;
   }
-  if (of === 'one') {
-    const job = reader?.read(asText(name), 'with steps') ?? null;
-    const isOver = job === null || job.endMs > 0;
-    return isOver || after === 0 ? page(job === null ? [] : [job]) : null;
-  }
+  const mayHaveLostJob = worker.modRevision > after;
+  const jobs = jobsOfWorker(worker, after, mayHaveLostJob, new JobReader(model, queue));
+  if (mayHaveLostJob) return { jobs, next: null };
+  return jobs.length === 0 ? null : { jobs, next: '' };
+}
+
+/** Reads one job. Unless `after` is 0, this is a long poll for the end of the job. */
+function pollJob(
+  model: StateModel,
+  queue: QueueIndex | undefined,
+  id: string,
+  after: number,
+): PageContents | null {
+  const job = queue === undefined ? null : new JobReader(model, queue).read(id, 'with steps');
+  if (job === null) return { jobs: [], next: null };
+  return job.endMs > 0 || after === 0 ? { jobs: [job], next: null } : null;
+}
+
+/** Lists the jobs in one state. `next` is the cursor of the next page, or null if this is the last. */
+function listJobs(
+  model: StateModel,
+  queue: QueueIndex | undefined,
+  state: JobState,
+  cursor: string,
+  limit: number,
+): PageContents {
   const jobs: StoredJob[] = [];
-  const most = Math.min(limit || JOB_PAGE_MAX, JOB_PAGE_MAX);
+  if (queue === undefined) return { jobs, next: null };
+  const reader = new JobReader(model, queue);
+  const jobsMax = Math.min(limit || JOB_PAGE_MAX, JOB_PAGE_MAX);
   let bytes = 0;
-  for (const entry of queue?.lists[of].from(asText(name)) ?? []) {
-    const job = reader?.read(splitEntry(entry)[1], 'without steps') ?? null;
+  for (const indexed of jobsFrom(queue, state, cursor)) {
+    const job = reader.read(indexed.id, 'without steps');
     if (job === null) continue;
     bytes += bytesOf(job);
-    if (jobs.length === most || (jobs.length > 0 && bytes > PAGE_BYTES_MAX)) return page(jobs, asName(entry));
+    const isFull = jobs.length === jobsMax || (jobs.length > 0 && bytes > PAGE_BYTES_MAX);
+    if (isFull) return { jobs, next: asName(cursorOf(indexed)) };
     jobs.push(job);
   }
-  return page(jobs);
+  return { jobs, next: null };
 }
 
 /**
- * Returns the jobs that a worker has not received yet, in dispatch order. If its key was touched, its other jobs are
- * included too, without their contents. The worker separately requests each job whose contents did not fit.
+ * Returns the jobs that a worker has not received yet, in dispatch order. With `listsAll`, its other jobs are included
+ * too, without their contents. The worker separately requests each job whose contents did not fit.
  */
-function jobsOfWorker(worker: Worker, after: number, isTouched: boolean, reader: JobReader): StoredJob[] {
-  const claims = [...worker.jobs].filter(([, claim]) => isTouched || claim > after);
-  claims.sort(([a, claimOfA], [b, claimOfB]) => claimOfA - claimOfB || reader.compareOrder(a, b));
+function jobsOfWorker(worker: Worker, after: number, listsAll: boolean, reader: JobReader): StoredJob[] {
+  const assigned = [...worker.jobs.values()].filter(({ claim }) => listsAll || claim > after);
+  assigned.sort((a, b) => a.claim - b.claim || byPosition(a, b));
   const jobs: StoredJob[] = [];
   let bytes = 0;
-  for (const [id, claim] of claims.slice(0, WORKER_CONCURRENCY_MAX)) {
-    const whole = claim > after && bytes <= PAGE_BYTES_MAX ? reader.read(id, 'with steps') : null;
-    bytes += whole === null ? 0 : bytesOf(whole);
-    const job = whole !== null && bytes <= PAGE_BYTES_MAX ? whole : reader.read(id, 'no contents');
+  for (const { id, claim } of assigned.slice(0, WORKER_CONCURRENCY_MAX)) {
+    const complete = claim > after && bytes <= PAGE_BYTES_MAX ? reader.read(id, 'with steps') : null;
+    bytes += complete === null ? 0 : bytesOf(complete);
+    const job = complete !== null && bytes <= PAGE_BYTES_MAX ? complete : reader.read(id, 'no contents');
     if (job !== null) jobs.push(job);
   }
   return jobs;
@@ -95,30 +133,25 @@ class JobReader {
     private readonly queue: QueueIndex,
   ) {}
 
-  compareOrder(a: string, b: string): number {
-    const orderOf = (id: string): string => this.queue.locationOf(id)?.order ?? '';
-    return orderOf(a) < orderOf(b) ? -1 : 1;
-  }
-
   /** Returns null if the job does not exist. */
   read(id: string, contents: Contents): StoredJob | null {
     const { queue } = this;
-    const location = queue.locationOf(id);
-    if (location === undefined || !isId(id)) return null;
-    const { state } = location;
+    const indexed = queue.findJob(id);
+    if (indexed === undefined || !isId(id)) return null;
+    const { state } = indexed;
     const valueIn = (key: string): Uint8Array => (contents === 'no contents' ? EMPTY : this.valueOf(key));
     const { tries, hasNotes } = queue.extras.of(id);
     const storedNotes = (): Uint8Array => (hasNotes ? valueIn(`notes/${id}`) : EMPTY);
-    const hasBegun = state !== 'waiting' && state !== 'delayed';
+    const hasStarted = state !== 'waiting' && state !== 'delayed';
     const job: StoredJob = {
       id: asName(id),
       state,
       record: valueIn(`job/${id}`),
-      attempt: Math.min((tries ?? 0) + (hasBegun ? 1 : 0), Number.MAX_SAFE_INTEGER),
-      claim: queue.claimOf(id),
+      attempt: Math.min((tries ?? 0) + (hasStarted ? 1 : 0), Number.MAX_SAFE_INTEGER),
+      claim: indexed.state === 'running' ? indexed.claim : 0,
       notes:
         contents === 'with steps' && state !== 'done' ? notesForWorker(queue, id, valueIn) : storedNotes(),
-      ...this.outcome(id, location, valueIn),
+      ...this.outcome(indexed, valueIn),
     };
     if (bytesOf(job) <= JOB_BYTES_MAX) return job;
     // Omit the least important fields.
@@ -126,31 +159,38 @@ class JobReader {
     return state === 'failed' ? { ...job, notes: EMPTY } : { ...job, error: EMPTY };
   }
 
-  private outcome(id: string, location: JobLocation, valueIn: (key: string) => Uint8Array): Outcome {
-    const { state, key, startMs = 0 } = location;
+  private outcome(job: IndexedJob, valueIn: (key: string) => Uint8Array): Outcome {
+    const { state, id } = job;
     const hasError = state !== 'failed' && this.queue.extras.of(id).hasError;
-    const open = { startMs: 0, endMs: 0, result: EMPTY, error: hasError ? valueIn(`error/${id}`) : EMPTY };
-    const ended = (start: unknown, end: unknown): Outcome => {
-      return { ...open, startMs: asNonNegativeInteger(start) ?? 0, endMs: asNonNegativeInteger(end) || 1 };
+    const unfinished = {
+      startMs: 0,
+      endMs: 0,
+      result: EMPTY,
+      error: hasError ? valueIn(`error/${id}`) : EMPTY,
     };
-    switch (state) {
+    const ended = (start: unknown, end: unknown): Outcome => {
+      return {
+        ...unfinished,
+        startMs: asNonNegativeInteger(start) ?? 0,
+        endMs: asNonNegativeInteger(end) || 1,
+      };
+    };
+    switch (job.state) {
       case 'waiting':
-        return open;
-      case 'delayed': {
-        const dueMs = Number(key.slice('later/'.length, 'later/'.length + TIME_DIGITS));
-        return { ...open, startMs: Math.min(dueMs, Number.MAX_SAFE_INTEGER) };
-      }
+        return unfinished;
+      case 'delayed':
+        return { ...unfinished, startMs: Math.min(Number(job.dueMs), Number.MAX_SAFE_INTEGER) };
       case 'running':
-        return { ...open, startMs };
+        return { ...unfinished, startMs: job.startMs ?? 0 };
       case 'failed': {
-        const members = jsonMembers(asBuffer(valueIn(key)).toString());
+        const members = jsonMembers(asBuffer(valueIn(stateKeyOf(job))).toString());
         const error = Buffer.from(members.get('error') ?? 'null');
         const times = ended(Number(members.get('startMs')), Number(members.get('failedMs')));
         // Bytes that are not UTF-8 grow when they are decoded.
         return { ...times, error: error.length <= VALUE_BYTES_MAX ? error : EMPTY };
       }
       case 'done': {
-        const bytes = asBuffer(valueIn(key));
+        const bytes = asBuffer(valueIn(stateKeyOf(job)));
         const at = bytes.indexOf(RESULT);
         const head = fieldsIn(at < 0 ? bytes : Buffer.concat([bytes.subarray(0, at), Buffer.from('}')]));
         const result = at < 0 ? EMPTY : bytes.subarray(at + RESULT.length, -1);

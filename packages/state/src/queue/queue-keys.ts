@@ -38,6 +38,11 @@ export function prefixOf(name: string): string {
   return `${QUEUES}${name}/`;
 }
 
+/** Returns the full key for one that is relative to the queue's prefix. */
+export function keyIn(queue: { readonly name: string }, relativeKey: string): string {
+  return prefixOf(queue.name) + relativeKey;
+}
+
 export function containsQueueKeys(deleted: DeleteSet): boolean {
   return deleted.keys[deleted.placeOf(QUEUES)]?.startsWith(QUEUES) === true;
 }

@@ -3,10 +3,10 @@ import { STRICT_QUEUES_LEVEL } from '@kvd/protocol';
 import { waitsFor } from '@kvd/replica';
 import type { DeleteSet } from '../kv/delete-set.js';
 import { type KvRecord, valueOf } from '../kv/kv-record.js';
+import { isAlias, isMalformed, STRICT_KINDS } from './malformed-records.js';
 import { QueueIndex } from './queue-index.js';
 import { asName, containsQueueKeys, prefixOf, type QueueKey, queueKeyOf } from './queue-keys.js';
 import { QueueTimers } from './queue-timers.js';
-import { isAlias, isMalformed, STRICT_KINDS } from './records.js';
 
 /** A change to a key of one of these kinds can end a job. */
 const JOB_END_KINDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
@@ -17,7 +17,7 @@ export class QueueTable {
    * The long polls to wake (waitsFor): workers that have gained or lost jobs, and jobs that may have ended. Null if no
    * request is waiting.
    */
-  news: Set<string> | null = null;
+  private news: Set<string> | null = null;
   /**
    * True from STRICT_QUEUES_LEVEL on: malformed records are ignored, and STRICT_KINDS have their meaning. Below that,
    * every key is indexed exactly as 0.4.0 does it, because replicas of both releases apply the same log.
@@ -57,7 +57,7 @@ export class QueueTable {
   note(key: string, given: KvRecord | null): QueueIndex | null {
     const found = queueKeyOf(key);
     if (found === null) return null;
-    const { queue: name, kind, rest } = found;
+    const { queue: name, kind } = found;
     const isBad = given !== null && kind !== 'job' && isMalformed(found, valueOf(given));
     const isStrictKind = STRICT_KINDS.has(kind);
     if (isBad || (isStrictKind && given !== null)) this.versioned?.add(key);
@@ -65,12 +65,23 @@ export class QueueTable {
     const isIgnored = this.isStrict ? isAlias(found) : isStrictKind;
     const record = this.isStrict && isBad ? null : given;
     const queue = this.queues.get(name) ?? new QueueIndex(name);
-    if (!isIgnored) queue.note(kind, rest, record);
+    if (!isIgnored) queue.update(found, record);
     if (this.news !== null) this.tell(queue, found);
     if (record === null && queue.isEmpty) this.queues.delete(name);
     else this.queues.set(name, queue);
     this.timers.onChanged(queue);
     return queue;
+  }
+
+  /**
+   * Returns and resets the long polls to wake, as keys built by `waitsFor()`. They are collected until the next call only
+   * if `isWanted` is true. Returns null if they were not being collected.
+   */
+  takeWakeups(isWanted: boolean): Iterable<string> | null {
+    const collected = this.news;
+    if (!isWanted) this.news = null;
+    else if (collected === null || collected.size > 0) this.news = new Set();
+    return collected;
   }
 
   /** Updates the indexes for a bulk deletion. */
@@ -80,7 +91,7 @@ export class QueueTable {
 
   private tell(queue: QueueIndex, { kind, rest }: QueueKey): void {
     const isOfWorker = kind === 'worker' || kind === 'offline';
-    const worker = isOfWorker ? rest : kind === 'running' ? queue.workerOf(rest) : undefined;
+    const worker = isOfWorker ? rest : kind === 'running' ? queue.running.get(rest)?.worker : undefined;
     if (worker !== undefined)
       this.news?.add(waitsFor({ of: 'worker', queue: asName(queue.name), name: asName(worker) }));
     else if (JOB_END_KINDS.has(kind))

@@ -6,14 +6,14 @@
  * Rule: the cost of one round is bounded, and queues with little work never wait for those with a lot.
  * Why: a queue with 100,000 due jobs or a huge schedule must not delay any other queue.
  */
-import { journalDigits, QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
+import { QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
 import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/replica';
-import { asBuffer } from '@kvd/storage';
 import { type KvRecord, valueLengthOf, valueOf } from '../kv/kv-record.js';
+import { dueMsOf, isDue } from './indexed-job.js';
+import type { QueueIndex } from './queue-index.js';
+import { asName, isQueueName, isScheduleId, keyIn } from './queue-keys.js';
 import { remainingJobStarts } from './rate-limit.js';
-import { type QueueIndex, splitEntry, TIME_DIGITS } from './queue-index.js';
-import { asName, isQueueName, isScheduleId, prefixOf } from './queue-keys.js';
-import type { SortedStringSet } from './sorted-string-set.js';
+import { isJobOfOldRelease } from './records.js';
 
 // Costs are estimates, in units of one job move.
 
@@ -35,12 +35,13 @@ interface KeyReader {
 export class QueueTimers {
   /** The earliest time at which each queue may have work, ordered with the least recently served queue first. */
   private readonly dueMs = new Map<QueueIndex, number>();
+  /** The queues whose entry in `dueMs` has to be computed again. */
   private readonly changed = new Set<QueueIndex>();
 
   onChanged(queue: QueueIndex): void {
-    const { lists, nextRuns, workers } = queue;
-    const hasTimers = lists.delayed.size + lists.done.size + nextRuns.size + workers.gone.size > 0;
-    if (hasTimers || (lists.waiting.size > 0 && workers.size > 0)) this.changed.add(queue);
+    const { pending, done, nextRuns, workers } = queue;
+    const hasTimers = pending.delayed.size + done.size + nextRuns.size + workers.lost.size > 0;
+    if (hasTimers || (pending.waiting.size > 0 && workers.size > 0)) this.changed.add(queue);
     else {
       this.changed.delete(queue);
       this.dueMs.delete(queue);
@@ -78,25 +79,29 @@ export class QueueTimers {
   }
 }
 
+/** Returns 0 if the queue has work now, and infinity if it has none. */
 function earliestWorkMs(queue: QueueIndex): number {
-  const { lists, nextRuns, workers } = queue;
-  if (workers.gone.size > 0 || queue.nextAssignment !== undefined) return 0;
-  const timeOf = ({ first }: SortedStringSet): number =>
-    first === undefined ? Number.POSITIVE_INFINITY : Number(first.slice(0, TIME_DIGITS));
-  return Math.min(timeOf(lists.delayed), timeOf(lists.done), timeOf(nextRuns));
+  const { pending, done, nextRuns, workers } = queue;
+  if (workers.lost.size > 0 || queue.nextAssignment !== undefined) return 0;
+  let earliestMs = nextRuns.first?.atMs ?? Number.POSITIVE_INFINITY;
+  for (const job of [pending.delayed.first, done.inOrder.first]) {
+    if (job !== undefined) earliestMs = Math.min(earliestMs, dueMsOf(job));
+  }
+  return earliestMs;
 }
 
 /** Estimates how many jobs can be moved now. Stops counting once the queue is known to be heavy. */
 function dueMoves(queue: QueueIndex, { clusterMs, wallMs }: ClockReading): number {
-  const { lists, workers, limit, begun } = queue;
-  const end = journalDigits(wallMs + 1);
-  let moves = workers.gone.size;
-  if (queue.nextAssignment !== undefined && remainingJobStarts(limit, begun, clusterMs) > 0) moves += 1;
-  for (const list of [lists.delayed, lists.done])
-    for (const entry of list.from('')) {
-      if (entry >= end || moves > LIGHT_COST_MAX) break;
+  const { pending, done, workers, rateLimit, recentStarts } = queue;
+  let moves = workers.lost.size;
+  if (queue.nextAssignment !== undefined && remainingJobStarts(rateLimit, recentStarts, clusterMs) > 0)
+    moves += 1;
+  for (const jobs of [pending.delayed, done.inOrder]) {
+    for (const job of jobs) {
+      if (!isDue(job, wallMs) || moves > LIGHT_COST_MAX) break;
       moves += 1;
     }
+  }
   return moves;
 }
 
@@ -109,22 +114,20 @@ function dueRuns(
 ): { readonly schedules: readonly DueSchedule[]; readonly cost: number } {
   const schedules: DueSchedule[] = [];
   let cost = 0;
-  for (const entry of queue.nextRuns.from('')) {
-    const [time, id] = splitEntry(entry);
-    const atMs = Number(time);
+  for (const { scheduleId: id, atMs } of queue.nextRuns) {
     if (atMs > wallMs) break;
     const record = queue.schedules.get(id);
     if (record === undefined || !isScheduleId(id)) continue;
     const schedule = { queue: asName(queue.name), id: asName(id), atMs, timetable: record.timetable };
     if (!isWanted(schedule)) continue;
     const sizeOf = (kind: string): number => {
-      const stored = keys.lend(`${prefixOf(queue.name)}${kind}/${id}`);
+      const stored = keys.lend(keyIn(queue, `${kind}/${id}`));
       return stored === null ? 0 : valueLengthOf(stored);
     };
-    const own = SCHEDULE_COST + (sizeOf('schedule') + sizeOf('scheduled')) / BYTES_PER_UNIT;
-    if (schedules.length > 0 && cost + own > SCHEDULES_COST_MAX) break;
+    const runCost = SCHEDULE_COST + (sizeOf('schedule') + sizeOf('scheduled')) / BYTES_PER_UNIT;
+    if (schedules.length > 0 && cost + runCost > SCHEDULES_COST_MAX) break;
     schedules.push(schedule);
-    cost += own;
+    cost += runCost;
   }
   return { schedules, cost };
 }
@@ -133,10 +136,11 @@ function dueRuns(
  * True if the queue's only work is a delayed job from release 0.3.0 and no newer worker is waiting for it. The job then
  * stays where that release left it, so that an upgrade alone changes no key.
  */
-function isLeftByOldRelease({ name, lists, workers }: QueueIndex, keys: KeyReader): boolean {
-  const { first } = lists.delayed;
-  if (first === undefined || workers.leastLoaded !== undefined || workers.gone.size + lists.done.size > 0)
+function isLeftByOldRelease(queue: QueueIndex, keys: KeyReader): boolean {
+  const { pending, done, workers } = queue;
+  const job = pending.delayed.first;
+  if (job === undefined || workers.leastLoaded !== undefined || workers.lost.size + done.size > 0)
     return false;
-  const job = keys.lookup(`${prefixOf(name)}job/${splitEntry(first)[1]}`);
-  return job !== null && /"backoffMs":\d+\}$/.test(asBuffer(valueOf(job).subarray(-32)).toString());
+  const record = keys.lookup(keyIn(queue, `job/${job.id}`));
+  return record !== null && isJobOfOldRelease(valueOf(record));
 }

@@ -14,22 +14,22 @@ export type JobStartMarks = readonly (readonly [clusterMs: ClusterMs, jobs: numb
 const WINDOW_BUCKETS = 16;
 
 /** Marks that are too old, or were written by another cluster whose time is ahead, do not count. */
-function marksInWindow(begun: JobStartMarks, { perMs }: QueueLimit, now: ClusterMs): JobStartMarks {
-  return begun.filter(([ms]) => ms <= now && ms > now - perMs);
+function marksInWindow(starts: JobStartMarks, { perMs }: QueueLimit, now: ClusterMs): JobStartMarks {
+  return starts.filter(([ms]) => ms <= now && ms > now - perMs);
 }
 
-export function remainingJobStarts(limit: QueueLimit | null, begun: JobStartMarks, now: ClusterMs): number {
+export function remainingJobStarts(limit: QueueLimit | null, starts: JobStartMarks, now: ClusterMs): number {
   if (limit === null) return Number.POSITIVE_INFINITY;
-  return marksInWindow(begun, limit, now).reduce((left, [, jobs]) => left - jobs, limit.jobs);
+  return marksInWindow(starts, limit, now).reduce((left, [, jobs]) => left - jobs, limit.jobs);
 }
 
 export function withJobStarts(
   limit: QueueLimit,
-  begun: JobStartMarks,
+  starts: JobStartMarks,
   now: ClusterMs,
   jobs: number,
 ): JobStartMarks {
-  const marks = marksInWindow(begun, limit, now);
+  const marks = marksInWindow(starts, limit, now);
   const [ms, last] = marks.at(-1) ?? [0, 0];
   const bucketMs = limit.perMs / WINDOW_BUCKETS;
   const isSame = last > 0 && Math.floor(ms / bucketMs) === Math.floor(now / bucketMs);

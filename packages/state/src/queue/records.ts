@@ -5,36 +5,19 @@
 import {
   type CrashRecord,
   JOB_ATTEMPTS,
-  JOB_ATTEMPTS_MAX,
   JOB_BACKOFF_MS,
   JOB_DELAY_MS_MAX,
-  JOB_PRIORITY_MAX,
   WORKER_CONCURRENCY_MAX,
-  JOB_STEPS_MAX,
-  journalDigits,
   parseRecordJson,
-  QUEUE_RECORD_BYTES_MAX,
   type QueueLimit,
   type Timetable,
 } from '@kvd/protocol';
-import { asBuffer, keyText } from '@kvd/storage';
+import { asBuffer } from '@kvd/storage';
+import { FieldScanner } from './field-scanner.js';
+import type { DoneJob, FailedJob, RunningJob } from './indexed-job.js';
+import type { PendingKey } from './job-lists.js';
+import { parsePosition, type QueuePosition } from './queue-position.js';
 import type { JobStartMarks } from './rate-limit.js';
-import { isId, isQueueName, isScheduleId, type QueueKey, stepIn } from './queue-keys.js';
-
-export interface RunningRecord {
-  readonly worker: string;
-  /** The job's position in the order of the queue. */
-  readonly order: string;
-  /** When the attempt began. Clients of 0.3.0 do not record it. */
-  readonly startMs: number | undefined;
-}
-
-export interface DoneRecord {
-  /** The job and its result are retained until this time. */
-  readonly untilMs: number;
-  /** The id can be reused from this time on. */
-  readonly freeMs: number;
-}
 
 export interface ScheduleRecord {
   readonly timetable: Timetable;
@@ -55,20 +38,26 @@ export interface ScheduledJobOptions {
 
 type Fields = Readonly<Record<string, unknown>>;
 
-const ORDER = /^(?:[+:]\d{6}-)?\d{16}$/;
-const TIME_AND_ORDER = /^\d{16}-(?:[+:]\d{6}-)?\d{16}$/;
-/**
- * Only the state machine writes `done`, so it always begins like this. The result that follows may be large, and is not
- * read.
- */
-const DONE_HEAD = /^\{"untilMs":(\d{1,16}),"keepMs":(\d{1,16}),"endMs":(\d{1,16})/;
+/** The part of a key `later/TIME-POSITION` after its kind. */
+const TIME_AND_POSITION = /^(\d{16})-(.+)$/;
+const FIRST_POSITION: QueuePosition = { rank: 0, sequence: 0n };
+/** The fields at the beginning of `done/ID` fit in this many bytes, and each has at most this many digits. */
 const DONE_HEAD_BYTES = 96;
+const TIME_DIGITS_MAX = 16;
+/** Enough for the last field of a job that release 0.3.0 wrote. */
+const OLD_JOB_TAIL_BYTES = 32;
 /** An upper bound on the size of the fields that the state machine writes after a job's data. */
 const JOB_TAIL_BYTES = 128;
 
-/** True if `rest` is a valid suffix for a key `ready/ORDER` or `later/TIME-ORDER`. */
-export function isWaitingPosition(kind: 'ready' | 'later', rest: string): boolean {
-  return (kind === 'ready' ? ORDER : TIME_AND_ORDER).test(rest);
+/** Parses the part of a key `ready/POSITION` or `later/TIME-POSITION` after its kind. Returns null if it is invalid. */
+export function parsePendingKey(kind: 'ready' | 'later', rest: string): PendingKey | null {
+  if (kind === 'ready') {
+    const position = parsePosition(rest);
+    return position && { state: 'waiting', position };
+  }
+  const [, time = '', positionText = ''] = TIME_AND_POSITION.exec(rest) ?? [];
+  const position = parsePosition(positionText);
+  return position && { state: 'delayed', position, dueMs: BigInt(time) };
 }
 
 /** Returns the fields of a JSON object, or no fields if the value is anything else. */
@@ -83,31 +72,47 @@ export function asNonNegativeInteger(field: unknown): number | undefined {
   return Number.isSafeInteger(field) && (field as number) >= 0 ? (field as number) : undefined;
 }
 
-export function parseRunning(value: Uint8Array): RunningRecord | null {
+export function parseRunning(id: string, value: Uint8Array, claim: number): RunningJob | null {
   const fields = fieldsIn(value);
   const { worker, startMs } = fields;
-  const order = orderIn(fields);
-  return typeof worker === 'string' && order !== ''
-    ? { worker, order, startMs: asNonNegativeInteger(startMs) }
-    : null;
+  const position = positionIn(fields);
+  if (typeof worker !== 'string' || position === null) return null;
+  return { state: 'running', id, position, worker, claim, startMs: asNonNegativeInteger(startMs) };
 }
 
-/** Returns the queue position that the job gets back when it is retried. */
-export function parseFailed(value: Uint8Array): string {
-  return orderIn(fieldsIn(value)) || journalDigits(0);
+export function parseFailed(id: string, value: Uint8Array): FailedJob {
+  return { state: 'failed', id, position: positionIn(fieldsIn(value)) ?? FIRST_POSITION };
 }
 
-/** Clients of 0.3.0 write only the number. */
-function orderIn({ order, place }: Fields): string {
-  if (typeof order === 'string' && ORDER.test(order)) return order;
-  const number = asNonNegativeInteger(place);
-  return number === undefined ? '' : journalDigits(number);
+/** The inverse of `positionFields()`. Clients of 0.3.0 write only `place`. */
+function positionIn({ order, place }: Fields): QueuePosition | null {
+  const position = typeof order === 'string' ? parsePosition(order) : null;
+  if (position !== null) return position;
+  const sequence = asNonNegativeInteger(place);
+  return sequence === undefined ? null : { rank: 0, sequence: BigInt(sequence) };
 }
 
-export function parseDone(value: Uint8Array): DoneRecord | null {
-  const [, until, keep, end] = DONE_HEAD.exec(asBuffer(value).toString('latin1', 0, DONE_HEAD_BYTES)) ?? [];
-  if (until === undefined) return null;
-  return { untilMs: Number(until), freeMs: keep === '0' ? 0 : Number(end) + Number(keep) };
+/**
+ * Reads the first three fields of `done/ID`, which the state machine always writes in this order (job-changes.ts). The
+ * result that follows them may be large, and is not read.
+ */
+export function parseDone(id: string, value: Uint8Array): DoneJob | null {
+  const head = new FieldScanner(asBuffer(value).toString('latin1', 0, DONE_HEAD_BYTES));
+  const untilMs = head.digitsAfter('{"untilMs":', TIME_DIGITS_MAX);
+  const keepMs = head.digitsAfter(',"keepMs":', TIME_DIGITS_MAX);
+  const endMs = head.digitsAfter(',"endMs":', TIME_DIGITS_MAX);
+  if (untilMs === null || keepMs === null || endMs === null) return null;
+  const reusableFromMs = keepMs === '0' ? 0 : Number(endMs) + Number(keepMs);
+  return { state: 'done', id, untilMs: Number(untilMs), reusableFromMs };
+}
+
+/** True if the last field of `job/ID` is `backoffMs`, as in the jobs of release 0.3.0. Later releases add `addedMs`. */
+export function isJobOfOldRelease(job: Uint8Array): boolean {
+  const tail = asBuffer(job).subarray(-OLD_JOB_TAIL_BYTES).toString('latin1');
+  const start = tail.lastIndexOf('"backoffMs":');
+  if (start < 0) return false;
+  const field = new FieldScanner(tail.slice(start));
+  return field.digitsAfter('"backoffMs":') !== null && field.rest === '}';
 }
 
 /** Parses a decimal number, as stored in `tries` and `started`. Anything else counts as 0. */
@@ -127,15 +132,14 @@ export function parseCrashes(value: Uint8Array): CrashRecord {
 /** Reads a job's `attempts` from the fields after its data. The data itself stays opaque. */
 export function parseAttempts(job: Uint8Array): number {
   const tail = asBuffer(job).subarray(-JOB_TAIL_BYTES).toString('latin1');
-  const at = tail.lastIndexOf('"attempts":');
-  return (
-    (at < 0 ? undefined : asNonNegativeInteger(fieldsIn(Buffer.from(`{${tail.slice(at)}`))['attempts'])) ??
-    JOB_ATTEMPTS
-  );
+  const start = tail.lastIndexOf('"attempts":');
+  if (start < 0) return JOB_ATTEMPTS;
+  const { attempts } = fieldsIn(Buffer.from(`{${tail.slice(start)}`));
+  return asNonNegativeInteger(attempts) ?? JOB_ATTEMPTS;
 }
 
-/** Returns a worker's concurrency: the number of jobs it runs at a time. */
-export function parseWorker(value: Uint8Array): number {
+/** Parses `worker/NAME`, whose field `room` is the number of jobs that the worker runs at a time. */
+export function parseConcurrency(value: Uint8Array): number {
   return Math.min(asNonNegativeInteger(fieldsIn(value)['room']) ?? 0, WORKER_CONCURRENCY_MAX);
 }
 
@@ -179,72 +183,4 @@ function timetableIn({ cron, timeZone, everyMs }: Fields): Timetable | null {
   if (typeof cron === 'string') return { cron, ...(typeof timeZone === 'string' && { timeZone }) };
   const every = asNonNegativeInteger(everyMs) ?? 0;
   return every > 0 && every <= JOB_DELAY_MS_MAX ? { everyMs: every } : null;
-}
-
-/** True if these options would be valid for `enqueue`. */
-function areInRange({
-  attempts,
-  priority,
-  backoffMs,
-  attemptTimeoutMs,
-  keepMs,
-}: ScheduledJobOptions): boolean {
-  const isDuration = (ms: number): boolean => ms >= 0 && ms <= JOB_DELAY_MS_MAX;
-  const hasAttempts = attempts >= 1 && attempts <= JOB_ATTEMPTS_MAX;
-  return (
-    hasAttempts &&
-    Math.abs(priority) <= JOB_PRIORITY_MAX &&
-    [backoffMs, attemptTimeoutMs, keepMs].every(isDuration)
-  );
-}
-
-/** The kinds of key that have a meaning only from STRICT_QUEUES_LEVEL on. */
-export const STRICT_KINDS: ReadonlySet<string> = new Set(['crashes', 'offline', 'started', 'step']);
-/** The kinds that have a single key per queue, without a trailing slash. */
-const SINGLE_KINDS: ReadonlySet<string> = new Set(['paused', 'limit', 'begun']);
-
-/** True if the key differs from a valid one only by the slash after its kind, as `paused/` and `running` do. */
-export function isAlias({ kind, rest, hasRest }: QueueKey): boolean {
-  return rest === '' && hasRest === SINGLE_KINDS.has(kind);
-}
-
-/**
- * True for a record that no kvd client writes and that could make the state exceed a limit. From STRICT_QUEUES_LEVEL
- * on, the queue treats such a key as absent.
- */
-export function isMalformed(key: QueueKey, value: Uint8Array): boolean {
-  const { queue, kind, rest } = key;
-  if (!isQueueName(queue) || isAlias(key)) return true;
-  const isLarge = value.length > QUEUE_RECORD_BYTES_MAX;
-  switch (kind) {
-    case 'ready':
-    case 'later':
-      return isLarge || !isId(keyText(value));
-    case 'failed':
-    case 'done':
-    case 'error':
-    case 'notes':
-      return !isId(rest);
-    case 'running':
-    case 'tries':
-    case 'crashes':
-    case 'worker':
-    case 'started':
-    case 'offline':
-      return isLarge || !isId(rest);
-    case 'step': {
-      const step = stepIn(rest);
-      return step === null || !isId(step.id) || step.number < 1 || step.number > JOB_STEPS_MAX;
-    }
-    case 'schedule': {
-      if (isLarge || !isScheduleId(rest)) return true;
-      const schedule = parseSchedule(value);
-      return schedule !== null && !areInRange(schedule.job);
-    }
-    case 'limit':
-    case 'begun':
-      return isLarge;
-    default:
-      return false;
-  }
 }

@@ -85,5 +85,5 @@ export function isTooLarge({ data }: Enqueue): boolean {
 
 /** After a pause the schedule should run once, not once for every missed time. */
 function isCoalescedWhilePaused(queue: QueueIndex, id: string, lastMs: number | undefined): boolean {
-  return queue.isPaused && queue.locationOf(asText(scheduledJobId(id, lastMs ?? 0)))?.state === 'waiting';
+  return queue.isPaused && queue.findJob(asText(scheduledJobId(id, lastMs ?? 0)))?.state === 'waiting';
 }

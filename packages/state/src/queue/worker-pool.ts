@@ -1,13 +1,16 @@
-/** The workers of one queue: the jobs assigned to each, which workers can take another job, and which are gone. */
-import { SortedStringSet } from './sorted-string-set.js';
+/** The workers of one queue: the jobs assigned to each, which workers can take another job, and which have been lost. */
+import { compareText } from '@kvd/storage';
+import type { RunningJob } from './indexed-job.js';
+import { SortedSet } from './sorted-set.js';
 
-export interface Worker {
-  /** False if the worker's key is gone or is not attached to a lease. */
-  isThere: boolean;
-  /** The worker's concurrency: the number of jobs it runs at a time. */
-  room: number;
-  /** `modRevision` of its key. It changes when the worker has lost a job. */
-  touched: number;
+/** What the keys `worker/NAME`, `offline/NAME` and `started/NAME` say about a worker. */
+interface WorkerStatus {
+  /** True while `worker/NAME` exists and is attached to a lease. */
+  isRegistered: boolean;
+  /** The number of jobs that it runs at a time. */
+  concurrency: number;
+  /** The `modRevision` of `worker/NAME`. The dispatcher rewrites that key to notify the worker that it has lost a job. */
+  modRevision: number;
   /** True if its connection has closed and it has not reconnected. */
   isOffline: boolean;
   /**
@@ -15,75 +18,104 @@ export interface Worker {
    * all count as started.
    */
   startedThrough: number | null;
-  /** The claims of its jobs, by job id. */
-  readonly jobs: Map<string, number>;
-  /** Its entry in `available`, or an empty string if it has none. */
-  entry: string;
 }
 
-/** Enough for WORKER_CONCURRENCY_MAX. */
-const LOAD_DIGITS = 4;
+export interface Worker extends WorkerStatus {
+  readonly name: string;
+  /** The jobs assigned to it, by id. */
+  readonly jobs: Map<string, RunningJob>;
+  /** Its entry in `WorkerPool.available`, or null if it cannot take a job. */
+  availability: AvailableWorker | null;
+}
+
+/** A worker that can take another job. */
+export interface AvailableWorker {
+  readonly name: string;
+  readonly jobCount: number;
+}
 
 export class WorkerPool {
-  /** Workers that are gone, and have left jobs or keys behind. */
-  readonly gone = new SortedStringSet();
-  /** Workers that can take a job, sorted by the number of their jobs, then by name. */
-  private readonly available = new SortedStringSet();
-  private readonly workers = new Map<string, Worker>();
+  /** The names of workers that are no longer registered, but have left jobs or keys behind. */
+  readonly lost = new SortedSet(compareText);
+  private readonly available = new SortedSet<AvailableWorker>(
+    (a, b) => a.jobCount - b.jobCount || compareText(a.name, b.name),
+  );
+  private readonly byName = new Map<string, Worker>();
 
   /** @param isIsolated returns true if the job has to run alone on its worker */
   constructor(private readonly isIsolated: (id: string) => boolean) {}
 
   get size(): number {
-    return this.workers.size;
+    return this.byName.size;
   }
 
   get(name: string): Readonly<Worker> | undefined {
-    return this.workers.get(name);
+    return this.byName.get(name);
   }
 
   values(): Iterable<Readonly<Worker>> {
-    return this.workers.values();
+    return this.byName.values();
   }
 
-  /** The name of the worker with the fewest jobs among those that can take one. */
-  get leastLoaded(): string | undefined {
-    return this.available.first?.slice(LOAD_DIGITS);
+  /** The worker with the fewest jobs among those that can take one. Ties are broken by name. */
+  get leastLoaded(): AvailableWorker | undefined {
+    return this.available.first;
   }
 
-  /** Changes a worker, and keeps `available` and `gone` up to date. */
-  update(name: string, change: (worker: Worker) => void): void {
-    const worker = this.workers.get(name) ?? this.add(name);
-    change(worker);
-    const { isThere, isOffline, startedThrough, jobs } = worker;
-    const entry = this.canTakeJob(worker) ? String(jobs.size).padStart(LOAD_DIGITS, '0') + name : '';
-    if (entry !== worker.entry) {
-      if (worker.entry !== '') this.available.delete(worker.entry);
-      if (entry !== '') this.available.add(entry);
-      worker.entry = entry;
-    }
+  update(name: string, status: Partial<WorkerStatus>): void {
+    this.reindex(Object.assign(this.getOrAdd(name), status));
+  }
+
+  assign(job: RunningJob): void {
+    const worker = this.getOrAdd(job.worker);
+    worker.jobs.set(job.id, job);
+    this.reindex(worker);
+  }
+
+  unassign(job: RunningJob): void {
+    const worker = this.getOrAdd(job.worker);
+    worker.jobs.delete(job.id);
+    this.reindex(worker);
+  }
+
+  /** Must be called when `isIsolated` may have changed for one of the worker's jobs. */
+  refresh(name: string): void {
+    this.reindex(this.getOrAdd(name));
+  }
+
+  /** Updates `available` and `lost` after a change to the worker, and drops the worker if nothing is left of it. */
+  private reindex(worker: Worker): void {
+    const { name, isRegistered, isOffline, startedThrough, jobs } = worker;
+    if (worker.availability !== null) this.available.delete(worker.availability);
+    worker.availability = this.canTakeJob(worker) ? { name, jobCount: jobs.size } : null;
+    if (worker.availability !== null) this.available.add(worker.availability);
+
     const hasLeftovers = jobs.size > 0 || isOffline || startedThrough !== null;
-    if (!isThere && hasLeftovers) this.gone.add(name);
-    else this.gone.delete(name);
-    if (!isThere && !hasLeftovers) this.workers.delete(name);
+    if (!isRegistered && hasLeftovers) this.lost.add(name);
+    else this.lost.delete(name);
+    if (!isRegistered && !hasLeftovers) this.byName.delete(name);
   }
 
-  private canTakeJob({ isThere, isOffline, room, jobs }: Worker): boolean {
-    if (!isThere || isOffline || jobs.size >= room) return false;
-    return jobs.size !== 1 || !this.isIsolated(jobs.keys().next().value as string);
+  private canTakeJob({ isRegistered, isOffline, concurrency, jobs }: Worker): boolean {
+    if (!isRegistered || isOffline || jobs.size >= concurrency) return false;
+    const runsIsolatedJob = jobs.size === 1 && this.isIsolated(jobs.keys().next().value as string);
+    return !runsIsolatedJob;
   }
 
-  private add(name: string): Worker {
+  private getOrAdd(name: string): Worker {
+    const existing = this.byName.get(name);
+    if (existing !== undefined) return existing;
     const worker: Worker = {
-      isThere: false,
-      room: 0,
-      touched: 0,
+      name,
+      isRegistered: false,
+      concurrency: 0,
+      modRevision: 0,
       isOffline: false,
       startedThrough: null,
       jobs: new Map(),
-      entry: '',
+      availability: null,
     };
-    this.workers.set(name, worker);
+    this.byName.set(name, worker);
     return worker;
   }
 }

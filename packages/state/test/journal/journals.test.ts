@@ -10,15 +10,14 @@ import {
   type TxnOperation,
 } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
+import { JournalTable, RESTORE_STEP } from '../../src/journal/journal-table.js';
+import { SequenceAllocator } from '../../src/journal/sequence-allocator.js';
 import {
-  lastAllocatedBy,
-  JournalTable,
   type JournalTimeMark,
-  withTimeMark,
+  lastAllocatedBy,
   MARKS_MAX,
-  SequenceAllocator,
-  RESTORE_STEP,
-} from '../../src/journal/journal-table.js';
+  withTimeMark,
+} from '../../src/journal/time-marks.js';
 import { BackupWriter, restoreBackup } from '@kvd/recovery';
 import { openDirectory } from '@kvd/directory';
 import { createMemoryState } from '../../src/memory-state.js';

@@ -1,4 +1,7 @@
-/** The uncommitted changes of a revision, to which the queues add their own. */
+/**
+ * The uncommitted changes of a revision, to which the job dispatcher adds its own. Reads see these changes, and every
+ * write updates the queue indexes at once.
+ */
 import { keyBytes, keyText } from '@kvd/storage';
 import type { KeySpace } from '../kv/key-space.js';
 import { type Change, accountOf, type KvRecord, leaseOf, valueLengthOf, valueOf } from '../kv/kv-record.js';

@@ -1,0 +1,23 @@
+/** Finds the position at which a job is requeued. */
+import type { Failure } from '../apply/batches.js';
+import type { SequenceAllocator } from '../journal/sequence-allocator.js';
+import type { QueueIndex } from './queue-index.js';
+import { asName, prefixOf } from './queue-keys.js';
+import type { QueuePosition } from './queue-position.js';
+
+/**
+ * Returns the job's old position. If a client has written another job there by hand (as `kvctl load` does), returns a
+ * position after all other jobs of the same priority, or an error if no sequence number can be allocated.
+ */
+export function freePosition(
+  queue: QueueIndex,
+  old: QueuePosition,
+  numbers: SequenceAllocator,
+): QueuePosition | Failure {
+  if (queue.isPositionFree(old)) return old;
+  const positionAt = (sequence: number): QueuePosition => ({ rank: old.rank, sequence: BigInt(sequence) });
+  const sequence = numbers.next(asName(prefixOf(queue.name)), (each) =>
+    queue.isPositionFree(positionAt(each)),
+  );
+  return typeof sequence === 'number' ? positionAt(sequence) : sequence;
+}

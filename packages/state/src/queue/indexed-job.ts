@@ -1,0 +1,91 @@
+/**
+ * A job as the queue's index holds it: one record type for each state. A job's state is defined by which of these keys
+ * exists under the queue's prefix (JOBS.md, "Keys"). Its data stays in `job/ID`, which is not indexed.
+ *
+ *     delayed                waiting             running          done/ID
+ *     later/TIME-POSITION -> ready/POSITION  ->  running/ID  ->   failed/ID
+ *                                                                 or back to waiting or delayed, for a retry
+ */
+import { formatKeyNumber, formatPosition, type QueuePosition } from './queue-position.js';
+
+/** A job that starts as soon as a worker is available. */
+export interface WaitingJob {
+  readonly state: 'waiting';
+  readonly id: string;
+  readonly position: QueuePosition;
+}
+
+/** A job that must not start yet: it was added with a delay, or is backing off after a failed attempt. */
+export interface DelayedJob {
+  readonly state: 'delayed';
+  readonly id: string;
+  readonly position: QueuePosition;
+  /** The wall-clock time at which it becomes a waiting job. A bigint, because 16 hand-written digits may exceed 2^53. */
+  readonly dueMs: bigint;
+}
+
+/** A job that has been dispatched to a worker. */
+export interface RunningJob {
+  readonly state: 'running';
+  readonly id: string;
+  /** The position that it gets back if it is requeued. */
+  readonly position: QueuePosition;
+  readonly worker: string;
+  /** Identifies this dispatch of the job: the `modRevision` of `running/ID`. Only its holder can finish the job. */
+  readonly claim: number;
+  /** When the attempt began. Clients of 0.3.0 do not record it. */
+  readonly startMs: number | undefined;
+}
+
+/** A job that has no attempts left. */
+export interface FailedJob {
+  readonly state: 'failed';
+  readonly id: string;
+  /** The position that it gets back if it is retried. */
+  readonly position: QueuePosition;
+}
+
+/** A job that has succeeded, and is retained for its result or to deduplicate its id. */
+export interface DoneJob {
+  readonly state: 'done';
+  readonly id: string;
+  /** The job and its result are retained until this wall-clock time. */
+  readonly untilMs: number;
+  /** The id can be reused from this wall-clock time on. */
+  readonly reusableFromMs: number;
+}
+
+export type PendingJob = WaitingJob | DelayedJob;
+export type IndexedJob = PendingJob | RunningJob | FailedJob | DoneJob;
+
+/** Returns the key that puts the job in its state, relative to the queue's prefix. */
+export function stateKeyOf(job: IndexedJob): string {
+  switch (job.state) {
+    case 'waiting':
+      return `ready/${formatPosition(job.position)}`;
+    case 'delayed':
+      return `later/${formatKeyNumber(job.dueMs)}-${formatPosition(job.position)}`;
+    case 'running':
+    case 'failed':
+    case 'done':
+      return `${job.state}/${job.id}`;
+  }
+}
+
+/** True if a delayed job may start, or if the retention of a done job has expired. */
+export function isDue(job: DelayedJob | DoneJob, wallMs: number): boolean {
+  return dueMsOf(job) <= wallMs;
+}
+
+/** Returns the wall-clock time at which the queue's timers act on the job. */
+export function dueMsOf(job: DelayedJob | DoneJob): number {
+  return job.state === 'delayed' ? Number(job.dueMs) : Math.floor(expiryOrderOf(job));
+}
+
+/**
+ * The sort key of a done job, which is its `untilMs` with one exception. A hand-written 9999999999999999 rounds to
+ * 10^16. Earlier releases compare times as text, where that sorts directly after 10^15, and all replicas must agree.
+ */
+export function expiryOrderOf({ untilMs }: DoneJob): number {
+  return untilMs === 1e16 ? 1e15 + 0.5 : untilMs;
+}

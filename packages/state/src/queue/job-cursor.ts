@@ -1,0 +1,27 @@
+/**
+ * Pagination of job listings. A cursor is the sort key and the id of the first job of the next page, as text that sorts
+ * in the order of the listing. It remains valid when that job is gone, and on any replica, so its form must not change.
+ */
+import type { JobState } from '@kvd/protocol';
+import type { IndexedJob } from './indexed-job.js';
+import type { QueueIndex } from './queue-index.js';
+import { formatKeyNumber, formatPosition } from './queue-position.js';
+
+export function cursorOf(job: IndexedJob): string {
+  switch (job.state) {
+    case 'waiting':
+    case 'running':
+    case 'failed':
+      return `${formatPosition(job.position)} ${job.id}`;
+    case 'delayed':
+      return `${formatKeyNumber(job.dueMs)}-${formatPosition(job.position)} ${job.id}`;
+    case 'done':
+      return `${formatKeyNumber(job.untilMs)} ${job.id}`;
+  }
+}
+
+/** Yields the jobs in a state, in order, from the cursor on. An empty cursor means from the beginning. */
+export function jobsFrom(queue: QueueIndex, state: JobState, cursor: string): Iterable<IndexedJob> {
+  const jobs = state === 'waiting' || state === 'delayed' ? queue.pending[state] : queue[state].inOrder;
+  return jobs.skipWhile((job: IndexedJob) => cursorOf(job) < cursor);
+}

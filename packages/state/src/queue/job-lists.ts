@@ -1,0 +1,131 @@
+/** The collections in which a queue's index holds its jobs. Each finds a job by id, and iterates in a fixed order. */
+import { compareText } from '@kvd/storage';
+import {
+  type DelayedJob,
+  type DoneJob,
+  expiryOrderOf,
+  type FailedJob,
+  type PendingJob,
+  type RunningJob,
+  type WaitingJob,
+} from './indexed-job.js';
+import { compareBigInts, comparePositions } from './queue-position.js';
+import { SortedSet } from './sorted-set.js';
+
+/** What the keys `ready/POSITION` and `later/TIME-POSITION` say about their job. Their value is its id. */
+export type WaitingKey = Omit<WaitingJob, 'id'>;
+export type DelayedKey = Omit<DelayedJob, 'id'>;
+export type PendingKey = WaitingKey | DelayedKey;
+
+/** The jobs in a state whose key contains the id: running, failed or done. */
+export class JobList<Job extends RunningJob | FailedJob | DoneJob> {
+  readonly inOrder: SortedSet<Job>;
+  private readonly byId = new Map<string, Job>();
+
+  /** Jobs that compare as equal are ordered by id. */
+  constructor(compare: (a: Job, b: Job) => number) {
+    this.inOrder = new SortedSet((a, b) => compare(a, b) || compareText(a.id, b.id));
+  }
+
+  get size(): number {
+    return this.byId.size;
+  }
+
+  get(id: string): Job | undefined {
+    return this.byId.get(id);
+  }
+
+  /** Adds or replaces the job with this id, or removes it if `job` is null. */
+  set(id: string, job: Job | null): void {
+    const previous = this.byId.get(id);
+    if (previous !== undefined) {
+      this.inOrder.delete(previous);
+      this.byId.delete(id);
+    }
+    if (job !== null) {
+      this.inOrder.add(job);
+      this.byId.set(id, job);
+    }
+  }
+}
+
+/** The waiting and delayed jobs. Their keys contain a position instead of the id. */
+export class PendingJobs {
+  /** In the order in which they start. */
+  readonly waiting = new SortedSet<WaitingJob, WaitingKey>(byPosition);
+  /** In the order in which they become due. */
+  readonly delayed = new SortedSet<DelayedJob, DelayedKey>(byDueTime);
+  /** An id has one entry, unless a client wrote further keys for it by hand. Only then is a set allocated. */
+  private readonly byId = new Map<string, PendingJob | SortedSet<PendingJob>>();
+
+  get size(): number {
+    return this.waiting.size + this.delayed.size;
+  }
+
+  /** If the id has several entries, returns the first in key order. */
+  get(id: string): PendingJob | undefined {
+    const entries = this.byId.get(id);
+    return entries instanceof SortedSet ? entries.first : entries;
+  }
+
+  /** Returns all entries of the id, in key order. */
+  getAll(id: string): readonly PendingJob[] {
+    const entries = this.byId.get(id);
+    if (entries === undefined) return [];
+    return entries instanceof SortedSet ? [...entries] : [entries];
+  }
+
+  /** Records that the key now holds this id, or was deleted if `id` is null. */
+  set(key: PendingKey, id: string | null): void {
+    const previous = key.state === 'waiting' ? this.waiting.get(key) : this.delayed.get(key);
+    if (previous !== undefined) this.remove(previous);
+    if (id === null) return;
+    const { position } = key;
+    if (key.state === 'waiting') this.add({ state: 'waiting', id, position });
+    else this.add({ state: 'delayed', id, position, dueMs: key.dueMs });
+  }
+
+  private add(job: PendingJob): void {
+    if (job.state === 'waiting') this.waiting.add(job);
+    else this.delayed.add(job);
+
+    const others = this.byId.get(job.id);
+    if (others === undefined) {
+      this.byId.set(job.id, job);
+    } else if (others instanceof SortedSet) {
+      others.add(job);
+    } else {
+      const entries = new SortedSet(inKeyOrder);
+      entries.add(others);
+      entries.add(job);
+      this.byId.set(job.id, entries);
+    }
+  }
+
+  private remove(job: PendingJob): void {
+    if (job.state === 'waiting') this.waiting.delete(job);
+    else this.delayed.delete(job);
+
+    const entries = this.byId.get(job.id);
+    if (entries instanceof SortedSet && entries.size > 1) entries.delete(job);
+    else this.byId.delete(job.id);
+  }
+}
+
+export function byPosition(a: Pick<WaitingJob, 'position'>, b: Pick<WaitingJob, 'position'>): number {
+  return comparePositions(a.position, b.position);
+}
+
+export function byExpiry(a: DoneJob, b: DoneJob): number {
+  return expiryOrderOf(a) - expiryOrderOf(b);
+}
+
+function byDueTime(a: DelayedKey, b: DelayedKey): number {
+  return compareBigInts(a.dueMs, b.dueMs) || byPosition(a, b);
+}
+
+/** `later/` sorts before `ready/`. */
+function inKeyOrder(a: PendingJob, b: PendingJob): number {
+  if (a.state === 'delayed') return b.state === 'delayed' ? byDueTime(a, b) : -1;
+  return b.state === 'waiting' ? byPosition(a, b) : 1;
+}

@@ -1,0 +1,64 @@
+/**
+ * A job's position in its queue, and its text form in keys (PLACE in JOBS.md, "Keys"). Jobs start in order of priority,
+ * and within one priority in the order in which they were added. The text sorts the same way:
+ *
+ *     +999994-0000000000000042    priority 5
+ *     0000000000000042            the default priority
+ *     :000005-0000000000000042    priority -5
+ */
+
+export interface QueuePosition {
+  /**
+   * The priority as a sort key: lower ranks start first, and 0 is the default priority. It is not the priority itself,
+   * because a hand-written key can spell priority 0 in three ways, which sort differently.
+   */
+  readonly rank: number;
+  /** The job's sequence number in the queue. A bigint, because 16 hand-written digits may exceed 2^53. */
+  readonly sequence: bigint;
+}
+
+const POSITION = /^(?:([+:])(\d{6})-)?(\d{16})$/;
+const RANK_DIGITS = 6;
+const RANKS_PER_SIGN = 10 ** RANK_DIGITS;
+const NUMBER_DIGITS = 16;
+
+/** Returns null if the text is not a position. */
+export function parsePosition(text: string): QueuePosition | null {
+  const match = POSITION.exec(text);
+  if (match === null) return null;
+  const [, sign, rankDigits, sequenceDigits = ''] = match;
+  const sequence = BigInt(sequenceDigits);
+  if (sign === undefined) return { rank: 0, sequence };
+  return { rank: sign === '+' ? Number(rankDigits) - RANKS_PER_SIGN : Number(rankDigits) + 1, sequence };
+}
+
+/** The inverse of `parsePosition()`. */
+export function formatPosition({ rank, sequence }: QueuePosition): string {
+  if (rank === 0) return formatKeyNumber(sequence);
+  const sign = rank < 0 ? '+' : ':';
+  const rankDigits = String(rank < 0 ? rank + RANKS_PER_SIGN : rank - 1).padStart(RANK_DIGITS, '0');
+  return `${sign}${rankDigits}-${formatKeyNumber(sequence)}`;
+}
+
+/** Pads a sequence number or a time with zeros, so that keys sort numerically. */
+export function formatKeyNumber(number: bigint | number): string {
+  return String(number).padStart(NUMBER_DIGITS, '0');
+}
+
+export function comparePositions(a: QueuePosition, b: QueuePosition): number {
+  return a.rank - b.rank || compareBigInts(a.sequence, b.sequence);
+}
+
+export function compareBigInts(a: bigint, b: bigint): number {
+  if (a < b) return -1;
+  return a > b ? 1 : 0;
+}
+
+/**
+ * The JSON fields that store a position in `running/ID` and `failed/ID`: the sequence number in `place`, and for a job
+ * with a priority also the whole position in `order`.
+ */
+export function positionFields(position: QueuePosition): { readonly place: number; readonly order?: string } {
+  const place = Number(position.sequence);
+  return position.rank === 0 ? { place } : { place, order: formatPosition(position) };
+}

@@ -1,0 +1,91 @@
+/**
+ * A sorted set. Its items are stored in short chunks, so that insertion and removal stay cheap even with a hundred
+ * thousand of them.
+ */
+
+const CHUNK_ITEMS_MAX = 1_024;
+
+/** `Key` is the part of an item that determines its order. Two items that compare as equal are the same item. */
+export class SortedSet<Item extends Key, Key = Item> implements Iterable<Item> {
+  size = 0;
+  /** No chunk is empty. All items in a chunk sort before those in the next one. */
+  private readonly chunks: Item[][] = [];
+
+  constructor(private readonly compare: (a: Key, b: Key) => number) {}
+
+  get first(): Item | undefined {
+    return this.chunks[0]?.[0];
+  }
+
+  get(key: Key): Item | undefined {
+    const isBefore = (item: Item): boolean => this.compare(item, key) < 0;
+    const chunk = this.chunks[this.chunkIndex(isBefore)];
+    const item = chunk?.[partitionPoint(chunk, isBefore)];
+    return item !== undefined && this.compare(item, key) === 0 ? item : undefined;
+  }
+
+  /** Does nothing if an equal item is already in the set. */
+  add(item: Item): void {
+    const isBefore = (other: Item): boolean => this.compare(other, item) < 0;
+    const chunkIndex = this.chunkIndex(isBefore);
+    const chunk = (this.chunks[chunkIndex] ??= []);
+    const index = partitionPoint(chunk, isBefore);
+    if (this.isAt(chunk, index, item)) return;
+    chunk.splice(index, 0, item);
+    this.size += 1;
+    if (chunk.length > CHUNK_ITEMS_MAX) {
+      const secondHalf = chunk.splice(CHUNK_ITEMS_MAX / 2);
+      this.chunks.splice(chunkIndex + 1, 0, secondHalf);
+    }
+  }
+
+  delete(key: Key): void {
+    const isBefore = (item: Item): boolean => this.compare(item, key) < 0;
+    const chunkIndex = this.chunkIndex(isBefore);
+    const chunk = this.chunks[chunkIndex];
+    if (chunk === undefined) return;
+    const index = partitionPoint(chunk, isBefore);
+    if (!this.isAt(chunk, index, key)) return;
+    chunk.splice(index, 1);
+    this.size -= 1;
+    if (chunk.length === 0) this.chunks.splice(chunkIndex, 1);
+  }
+
+  /** Yields all items in order. The set must not change during the iteration. */
+  *[Symbol.iterator](): Iterator<Item> {
+    for (const chunk of this.chunks) yield* chunk;
+  }
+
+  /**
+   * Yields the items in order, without the leading ones for which `isBefore` is true. Once it is false for an item, it
+   * must be false for all later ones. The set must not change during the iteration.
+   */
+  *skipWhile(isBefore: (item: Item) => boolean): Iterable<Item> {
+    for (const chunk of this.chunks.slice(this.chunkIndex(isBefore))) {
+      yield* chunk.slice(partitionPoint(chunk, isBefore));
+    }
+  }
+
+  private isAt(chunk: readonly Item[], index: number, key: Key): boolean {
+    return index < chunk.length && this.compare(chunk[index] as Item, key) === 0;
+  }
+
+  /** Returns the index of the chunk with the first item for which `isBefore` is false, or else of the last chunk. */
+  private chunkIndex(isBefore: (item: Item) => boolean): number {
+    if (this.chunks.length <= 1) return 0;
+    const index = partitionPoint(this.chunks, (chunk) => isBefore(chunk[chunk.length - 1] as Item));
+    return Math.min(index, this.chunks.length - 1);
+  }
+}
+
+/** Binary search: returns the index of the first element for which `isBefore` is false, or else the array's length. */
+function partitionPoint<T>(sorted: readonly T[], isBefore: (element: T) => boolean): number {
+  let low = 0;
+  let high = sorted.length;
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (isBefore(sorted[middle] as T)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
