@@ -467,7 +467,7 @@ test('errors state the allowed values and the source of the invalid one', async 
     ],
     [[...REQUIRED, '--witness', 'perhaps'], {}, /--witness must be true or false: not "perhaps"/],
     [[...REQUIRED, '--dial', '2=h:9/witness'], {}, /\/witness is allowed only in --peers/],
-    [[...REQUIRED, '--readmit', 'never'], {}, /--readmit must be auto or manual: "never" is neither/],
+    [[...REQUIRED, '--readmit', 'never'], {}, /--readmit must be auto or manual: "never" is not allowed/],
     [[...REQUIRED, '--accept-quorum', '0'], {}, /--accept-quorum must be an integer from 1 to 64: not 0/],
     [
       [...REQUIRED, '--accept-quorum', '4'],
