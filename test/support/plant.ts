@@ -4,6 +4,7 @@
  */
 import { build, type Plugin } from 'esbuild';
 import { existsSync, mkdtempSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
@@ -17,16 +18,19 @@ export interface Plant {
   wasInstalled(): boolean;
 }
 
+/** The built file of a package, or of a source file that is imported by a relative path. */
+function builtFileOf(specifier: string, directory: string): string {
+  if (!specifier.startsWith('.')) return createRequire(import.meta.url).resolve(specifier);
+  return path.join(directory, specifier.replace('/src/', '/dist/'));
+}
+
 /** Turns every import into the URL of the built module that the process itself loads, so that classes are shared. */
 const builtModules: Plugin = {
   name: 'built-modules',
   setup(bundler) {
     bundler.onResolve({ filter: /./ }, ({ kind, path: specifier, resolveDir }) => {
       if (kind === 'entry-point') return undefined;
-      const target = specifier.startsWith('.') ? path.join(resolveDir, specifier) : null;
-      // typescript-hooks.mjs resolves a source file to its built module, but only for a relative specifier.
-      const relative = target && `./${path.relative(path.dirname(PLANTS_DIRECTORY), target)}`;
-      return { path: import.meta.resolve(relative ?? specifier), external: true };
+      return { path: pathToFileURL(builtFileOf(specifier, resolveDir)).href, external: true };
     });
   },
 };
