@@ -5,8 +5,8 @@ import { checkNoOptions, closeTimeoutOf } from '@kvd/protocol';
 import type { TxnParts } from '@kvd/protocol';
 import { HeldResources } from './held-resources.js';
 import type { Bytes } from './bytes.js';
-import { Caller } from './dispatch/caller.js';
-import { Dispatcher } from './dispatch/dispatcher.js';
+import { Caller } from './requests/caller.js';
+import { Dispatcher } from './requests/sender-driver.js';
 import { Group } from './groups/group.js';
 import { Election } from './ownership/election.js';
 import type { Entry } from './entry.js';
@@ -48,7 +48,7 @@ import {
   toSettings,
 } from './checks.js';
 import { queryOutcome, type OperationName, type OperationOutcome } from './outcome.js';
-import type { ClientContext } from './ownership/ownership.js';
+import type { ClientContext } from './client-context.js';
 import type { ReplicateOptions } from './replicate/options.js';
 import { Replicated } from './replicate/replicated.js';
 import { type HistoryRevision, Reads } from './reads.js';

@@ -38,7 +38,7 @@ export type { FailedJob, Queue, QueueOptions, QueueStatus } from './jobs/queue.j
 export type { JobView, Schedule } from './jobs/job-view.js';
 export type { ResultOptions } from './jobs/result.js';
 export type { Job, ReleaseOptions } from './jobs/job.js';
-export type { Jsonified, StepResult } from './jobs/jsonified.js';
+export type { Jsonified, StepResult } from './jobs/json-types.js';
 export type { Worker, WorkOptions } from './jobs/worker.js';
 export { connect, KvdClient, type Retention } from './client.js';
 export { connectByPipe } from './connection/pipe.js';
@@ -48,7 +48,7 @@ export type { Membership } from './groups/membership.js';
 export type { ApplyContext } from './replicate/machine.js';
 export type { DoOptions, ReplicateOptions } from './replicate/options.js';
 export type { Replicated } from './replicate/replicated.js';
-export type { TracedRequest } from './dispatch/caller.js';
+export type { TracedRequest } from './requests/caller.js';
 export { type RestoreOptions, type RestoreResult, restoreWith } from './restore.js';
 export type { Entry, Value } from './entry.js';
 export type { Fenced } from './ownership/fenced.js';

@@ -16,7 +16,7 @@ import {
 } from '@kvd/protocol';
 import { steadyMs } from '@kvd/socket';
 import { copyBytes } from './bytes.js';
-import { type Caller, unexpected } from './dispatch/caller.js';
+import { type Caller, unexpected } from './requests/caller.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from './options.js';
 import { bad, checkObject } from './checks.js';
 import { asDeleted, type DeleteResult } from './results.js';

@@ -11,7 +11,7 @@ import {
   type Response,
 } from '@kvd/protocol';
 import { type Bytes, toBytes } from './bytes.js';
-import { type Caller, unexpected } from './dispatch/caller.js';
+import { type Caller, unexpected } from './requests/caller.js';
 import type { OperationOptions } from './options.js';
 import { bad } from './checks.js';
 import { type OperationDone, toDone } from './txn.js';

@@ -20,7 +20,7 @@ import {
   toRange,
   utf8,
 } from './bytes.js';
-import { type Caller, unexpected } from './dispatch/caller.js';
+import { type Caller, unexpected } from './requests/caller.js';
 import { Entry } from './entry.js';
 import type {
   CountOptions,

@@ -1,6 +1,6 @@
 /** The result types of mutations, and the functions that extract them from a replica's response. */
 import type { Response } from '@kvd/protocol';
-import { unexpected } from './dispatch/caller.js';
+import { unexpected } from './requests/caller.js';
 import { toDone, type TxnResult } from './txn.js';
 
 /** Result of a put. `revision` is the one that the put made. */

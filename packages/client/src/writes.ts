@@ -15,7 +15,7 @@ import {
 import { type Bytes, type KeyRange, toBytes } from './bytes.js';
 import { bad, checkFields, checkFlag, checkObject, checkRevision, noteOf, sharedOf } from './checks.js';
 import { deleteInParts } from './delete-in-parts.js';
-import type { Caller } from './dispatch/caller.js';
+import type { Caller } from './requests/caller.js';
 import type {
   Conditions,
   DeleteOptions,

@@ -1,7 +1,7 @@
 /** Tests when the holder of a lease considers it lost. */
 import { KvdError } from '@kvd/client';
 import t from 'tap';
-import type { Caller } from '../src/dispatch/caller.js';
+import type { Caller } from '../src/requests/caller.js';
 import { Leases } from '../src/lease.js';
 
 t.test('a lease is lost when its TTL elapses', async (t) => {

@@ -18,7 +18,7 @@ import { splitAddress } from './http.js';
 import { type Encoding, parseBytes, printableAs } from './io/bytes.js';
 import { type Format, Output } from './io/output.js';
 import { fetchReplicaReports, type ReplicaReport } from './replicas.js';
-import { ownToken, takeTokenFrom } from './auth/own-token.js';
+import { ownToken, takeTokenFrom } from './auth/current-token.js';
 import { type Stop, stoppable } from './stop.js';
 
 /** Global options as yargs parses them. */

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
 import { isIP } from 'node:net';
-import { ownToken } from './auth/own-token.js';
+import { ownToken } from './auth/current-token.js';
 
 export type Method = 'GET' | 'PUT' | 'POST';
 

@@ -20,7 +20,7 @@ import { endOnBrokenPipe, Output } from './io/output.js';
 import { FileLoad } from './load/file-load.js';
 import { dataDir, sampleFile } from './paths.js';
 import { leaderOf } from './replicas.js';
-import { ownToken } from './auth/own-token.js';
+import { ownToken } from './auth/current-token.js';
 import { until } from './stop.js';
 
 const READY_MS = 60_000;

@@ -3,7 +3,7 @@ import type { KvdClient } from '@kvd/client';
 import { bytesField } from '@kvd/protocol';
 import t from 'tap';
 import { shield, splitFlags } from '../src/cli/operands.js';
-import { parseScript, ScriptError } from '../src/commands/run.js';
+import { parseScript, ScriptError } from '../src/script/parse-script.js';
 import { parseBytes, printable } from '../src/io/bytes.js';
 import { readLines } from '../src/io/input.js';
 import { Executor, parseLine, parseOperation } from '../src/script/operations.js';

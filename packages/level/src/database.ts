@@ -3,15 +3,10 @@
  * "Private API") with a Remote. Every read of more than one entry is made at one revision, which gives
  * Level's snapshots.
  */
-import { CONNECT_OPTIONS, type ConnectOptions, type Entry } from '@kvd/client';
-import { checkValue, TXN_OPERATIONS_MAX } from '@kvd/protocol';
+import { CONNECT_OPTIONS, type ConnectOptions } from '@kvd/client';
+import { checkValue } from '@kvd/protocol';
 import { isUint8Array } from 'node:util/types';
-import {
-  type AbstractDatabaseOptions,
-  AbstractIterator,
-  type AbstractIteratorOptions,
-  AbstractLevel,
-} from 'abstract-level';
+import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
 import { type Format, fromBytes, type Stored, toBytes } from './bytes.js';
 import { Cursor } from './cursor.js';
 import { LevelError } from './errors.js';
@@ -19,6 +14,8 @@ import { type Bounds, isEmpty, Keyspace } from './keyspace.js';
 import { OperationOrder } from './operation-order.js';
 import { Remote, type Write } from './remote.js';
 import { KvdSnapshot } from './snapshot.js';
+import { type EncodedIteratorOptions, KvdIterator } from './iterator.js';
+import { clearOneByOne } from './clear.js';
 
 /**
  * Options of a KvdLevel: those of connect() in @kvd/client, and abstract-level's encodings. Reads are always
@@ -245,97 +242,4 @@ function isGiven(snapshot: unknown): boolean {
 
 function toLimit(limit: number): number {
   return limit < 0 ? Number.POSITIVE_INFINITY : limit;
-}
-
-/*
- * Deletes keys one by one, for ranges that a single range deletion cannot express, or that are too large for
- * one.
- */
-
-/** The maximum number of key bytes in one transaction. The rest of its size limit is left for everything else. */
-const KEY_BYTES_IN_ONE = 1024 * 1024;
-
-/**
- * Deletes the entries' keys in transactions that are as large as possible. Each transaction is atomic, but the deletion
- * as a whole is not.
- */
-async function clearOneByOne(
-  entries: AsyncIterable<Entry>,
-  write: (writes: readonly Write[]) => Promise<void>,
-): Promise<void> {
-  let writes: Write[] = [];
-  let bytes = 0;
-  for await (const { keyBytes } of entries) {
-    if (writes.length === TXN_OPERATIONS_MAX || bytes + keyBytes.length > KEY_BYTES_IN_ONE) {
-      await write(writes);
-      writes = [];
-      bytes = 0;
-    }
-    writes.push({ key: keyBytes, value: null });
-    bytes += keyBytes.length;
-  }
-  if (writes.length > 0) await write(writes);
-}
-
-/*
- * The iterator over entries: connects abstract-level's iterator with a Cursor. Those over keys and values
- * wrap it.
- */
-
-/** The user's options, encoded by abstract-level. */
-interface EncodedIteratorOptions extends Bounds {
-  readonly keys: boolean;
-  readonly values: boolean;
-  readonly reverse: boolean;
-  /** -1: no limit. */
-  readonly limit: number;
-  readonly keyEncoding: Format;
-  readonly valueEncoding: Format;
-  readonly snapshot?: unknown;
-  readonly signal?: AbortSignal;
-}
-
-type Item = [key: Stored | undefined, value: Stored | undefined];
-
-class KvdIterator<K, V> extends AbstractIterator<AbstractLevel<Stored, K, V>, K, V> {
-  readonly #cursor: Cursor;
-  readonly #space: Keyspace;
-  readonly #options: EncodedIteratorOptions;
-
-  constructor(
-    database: AbstractLevel<Stored, K, V>,
-    options: EncodedIteratorOptions,
-    cursor: Cursor,
-    space: Keyspace,
-  ) {
-    super(database, options as AbstractIteratorOptions<K, V>);
-    this.#cursor = cursor;
-    this.#space = space;
-    this.#options = options;
-  }
-
-  async _next(): Promise<Item | undefined> {
-    const [entry] = await this.#cursor.take(1);
-    return entry && this.#toItem(entry);
-  }
-
-  async _nextv(size: number): Promise<Item[]> {
-    return (await this.#cursor.take(size)).map(this.#toItem);
-  }
-
-  _all(): Promise<Item[]> {
-    return this._nextv(Number.POSITIVE_INFINITY);
-  }
-
-  _seek(target: Stored): void {
-    this.#cursor.seek(this.#space.locate(target));
-  }
-
-  readonly #toItem = (entry: Entry): Item => {
-    const { keys, values, keyEncoding, valueEncoding } = this.#options;
-    return [
-      keys ? fromBytes(this.#space.strip(entry.keyBytes), keyEncoding) : undefined,
-      values ? fromBytes(entry.value, valueEncoding) : undefined,
-    ];
-  };
 }

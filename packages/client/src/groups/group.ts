@@ -7,7 +7,7 @@ import { type Bytes, ownedBytes } from '../bytes.js';
 import { bad, checkObject } from '../checks.js';
 import { type Entry, toValue, type Value } from '../entry.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
-import type { ClientContext } from '../ownership/ownership.js';
+import type { ClientContext } from '../client-context.js';
 import { Membership } from './membership.js';
 import { observeRange } from './observe-range.js';
 

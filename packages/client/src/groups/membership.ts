@@ -13,7 +13,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Bytes } from '../bytes.js';
 import type { Lease } from '../lease.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
-import { REVOKE_TIMEOUT_MS, type ClientContext } from '../ownership/ownership.js';
+import { REVOKE_TIMEOUT_MS } from '../ownership/ownership.js';
+import type { ClientContext } from '../client-context.js';
 import { op } from '../txn.js';
 
 const RETRY_DELAY_MS = 250;

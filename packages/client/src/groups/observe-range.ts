@@ -1,11 +1,11 @@
 /** Yields the contents of a prefix, and again whenever they change. A slow reader gets only the latest state. */
 import { checkOptions, KvdError } from '@kvd/protocol';
 import { checkObject, checkSignal } from '../checks.js';
-import { isTimeout, onAbort } from '../dispatch/abort.js';
+import { isTimeout, onAbort } from '../abort.js';
 import type { Entry } from '../entry.js';
 import { Mirror } from '../mirror/mirror.js';
 import type { OperationOptions } from '../options.js';
-import type { ClientContext } from '../ownership/ownership.js';
+import type { ClientContext } from '../client-context.js';
 import { WatchReader } from '../watch/watch-reader.js';
 
 export function observeRange<T>(

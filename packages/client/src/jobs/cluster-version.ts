@@ -1,6 +1,6 @@
 /** The client's cache of the cluster version. The version never decreases, so the cached value is a lower bound. */
 import { KvdError, LEVEL } from '@kvd/protocol';
-import { type Caller, refuseOlder, unexpected } from '../dispatch/caller.js';
+import { type Caller, refuseOlder, unexpected } from '../requests/caller.js';
 import type { OperationOptions } from '../options.js';
 
 /** While the cluster is being upgraded, refreshIfStale() queries it at most this often. */

@@ -12,7 +12,7 @@ import {
   type StoredJob,
 } from '@kvd/protocol';
 import type { Entry } from '../entry.js';
-import type { Jsonified } from './jsonified.js';
+import type { Jsonified } from './json-types.js';
 
 export interface JobView<Data = unknown> {
   readonly id: string;

@@ -1,6 +1,6 @@
 import type { JobsPage, JobsRequest, TxnParts } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
-import { type Caller, refuseOlder, unexpected } from '../dispatch/caller.js';
+import { type Caller, refuseOlder, unexpected } from '../requests/caller.js';
 import type { Entry } from '../entry.js';
 import type { Leases } from '../lease.js';
 import type { GetOptions, MutationOptions, ReadOptions } from '../options.js';

@@ -23,7 +23,7 @@ import {
 } from '@kvd/protocol';
 import type { HeldResources } from '../held-resources.js';
 import { bad, checkObject, checkSignal } from '../checks.js';
-import { onAbort } from '../dispatch/abort.js';
+import { onAbort } from '../abort.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
 import { op } from '../txn.js';
 import type { ClusterVersion } from './cluster-version.js';
@@ -37,8 +37,8 @@ import {
   integerIn,
   withJson,
 } from './job-view.js';
-import type { Jsonified } from './jsonified.js';
-import { addAgain } from './old-clusters.js';
+import type { Jsonified } from './json-types.js';
+import { addAgain } from './legacy-claiming.js';
 import { type QueryJobs, commit, type Operations } from './operations.js';
 import { pause, LINEARIZABLE } from './retry.js';
 import { resultOf, type ResultOptions } from './result.js';

@@ -1,7 +1,7 @@
 /** Retry helpers for operations that must eventually succeed, however long the cluster is unavailable. */
 import { ERRORS, KvdError } from '@kvd/protocol';
 import type { Operations } from './operations.js';
-import { onAbort } from '../dispatch/abort.js';
+import { onAbort } from '../abort.js';
 import type { TxnResult } from '../txn.js';
 
 const RETRY_DELAY_MS = 250;

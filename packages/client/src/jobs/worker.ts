@@ -22,14 +22,14 @@ import {
 import { awaitingTaskName, newTaskName, runNamedTask } from '../awaiters.js';
 import type { HeldResources } from '../held-resources.js';
 import { bad } from '../checks.js';
-import { onAbort } from '../dispatch/abort.js';
+import { onAbort } from '../abort.js';
 import type { CloseOptions } from '../options.js';
 import { settlesWithin } from '../timeouts.js';
 import type { ClusterVersion } from './cluster-version.js';
 import { runIsolated } from './isolation.js';
 import { recordIn } from './job-view.js';
 import { type WorkerContext, Job } from './job.js';
-import { type AssignedJob, requeueStalledJobs, claimJobs } from './old-clusters.js';
+import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy-claiming.js';
 import type { QueryJobs, Operations } from './operations.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
 import { WorkerSession } from './worker-session.js';

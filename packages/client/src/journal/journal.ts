@@ -13,9 +13,9 @@ import {
 } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
 import { bad, checkFields, checkObject, checkWhole } from '../checks.js';
-import { type Caller, refuseOlder, unexpected } from '../dispatch/caller.js';
+import { type Caller, refuseOlder, unexpected } from '../requests/caller.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
-import type { ClientContext } from '../ownership/ownership.js';
+import type { ClientContext } from '../client-context.js';
 import { asDone, type DeleteResult } from '../results.js';
 import { op } from '../txn.js';
 import type { JournalEntry } from './journal-entry.js';

@@ -1,6 +1,6 @@
 /** Lists journals. */
 import type { JournalsPage, JournalState, Response } from '@kvd/protocol';
-import { type Caller, refuseOlder, unexpected } from '../dispatch/caller.js';
+import { type Caller, refuseOlder, unexpected } from '../requests/caller.js';
 import type { ReadOptions } from '../options.js';
 
 export type { JournalState };

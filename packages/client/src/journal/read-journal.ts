@@ -18,7 +18,7 @@ import {
 } from '@kvd/protocol';
 import { bad, checkFlag, checkSignal } from '../checks.js';
 import type { ReadOptions } from '../options.js';
-import type { ClientContext } from '../ownership/ownership.js';
+import type { ClientContext } from '../client-context.js';
 import { JournalEntry } from './journal-entry.js';
 
 export interface JournalReadOptions extends ReadOptions {

@@ -14,11 +14,11 @@ import { type Bytes, toKeys } from '../bytes.js';
 import { checkObject, sharedOf } from '../checks.js';
 import type { Entry } from '../entry.js';
 import type { OperationOptions, RangeOptions } from '../options.js';
-import type { ClientContext } from '../ownership/ownership.js';
+import type { ClientContext } from '../client-context.js';
 import type { WatchBatch } from '../watch/watch.js';
 import type { WatchEvent } from '../watch/watch-event.js';
 import { WatchReader } from '../watch/watch-reader.js';
-import { MirrorCopy, type OnChange } from './copy.js';
+import { MirrorCopy, type OnChange } from './mirror-cache.js';
 import { LatestChanges, type MirrorChange } from './latest-changes.js';
 
 /** Callbacks for client features that are built on a mirror. */

@@ -3,7 +3,7 @@
  * loses its position and queues again.
  */
 import { KvdError, withCause } from '@kvd/protocol';
-import { onAbort } from '../dispatch/abort.js';
+import { onAbort } from '../abort.js';
 
 /** The delay between losing a position in the queue and queuing again. */
 const REQUEUE_DELAY_MS = 250;

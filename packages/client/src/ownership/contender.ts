@@ -5,12 +5,13 @@
 import { checkOptions, errorMessage, ERRORS, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import { type Bytes, toBytes } from '../bytes.js';
 import { bad } from '../checks.js';
-import { onAbort } from '../dispatch/abort.js';
+import { onAbort } from '../abort.js';
 import type { Entry } from '../entry.js';
 import type { Lease, Leases } from '../lease.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
 import { compare, op } from '../txn.js';
-import { isFinal, abandonLease, Ownership, type ClientContext } from './ownership.js';
+import { isFinal, abandonLease, Ownership } from './ownership.js';
+import type { ClientContext } from '../client-context.js';
 import { AcquireDeadline } from './acquire-deadline.js';
 import { hasOwner, keyOf, markOf, blockerOf, queueOf } from './wait-queue.js';
 import type { SemaphoreWaiters } from './semaphore-waiters.js';

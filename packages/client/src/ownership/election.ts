@@ -3,14 +3,15 @@
  * (wait-queue.ts).
  */
 import { KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol';
-import { isTimeout } from '../dispatch/abort.js';
+import { isTimeout } from '../abort.js';
 import type { Bytes } from '../bytes.js';
 import { type Entry, toValue, type Value } from '../entry.js';
 import { Fenced } from './fenced.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
 import { bad } from '../checks.js';
 import { contend, type ContendOptions } from './contender.js';
-import type { Ownership, ClientContext } from './ownership.js';
+import type { Ownership } from './ownership.js';
+import type { ClientContext } from '../client-context.js';
 import { contenders } from './wait-queue.js';
 import { op } from '../txn.js';
 import type { Writes } from '../writes.js';

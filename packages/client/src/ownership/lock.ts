@@ -4,7 +4,8 @@ import { Fenced } from './fenced.js';
 import type { MutationOptions } from '../options.js';
 import { bad, checkFlag, checkObject } from '../checks.js';
 import { contend, type ContendOptions } from './contender.js';
-import type { Ownership, ClientContext } from './ownership.js';
+import type { Ownership } from './ownership.js';
+import type { ClientContext } from '../client-context.js';
 import { SHARED } from './wait-queue.js';
 import type { Writes } from '../writes.js';
 

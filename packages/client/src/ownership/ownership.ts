@@ -6,28 +6,12 @@
  * advisory: safety does not depend on it.
  */
 import { checkOptions, type Compare, errorMessage, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
-import type { HeldResources } from '../held-resources.js';
 import { toBytes } from '../bytes.js';
-import type { Lease, Leases } from '../lease.js';
-import type { MutationOptions, WatchOptions } from '../options.js';
-import type { Reads } from '../reads.js';
+import type { Lease } from '../lease.js';
+import type { MutationOptions } from '../options.js';
 import { compare } from '../txn.js';
 import type { Watch } from '../watch/watch.js';
-import type { Writes } from '../writes.js';
-
-/** The client internals that locks, elections and the other higher-level features depend on. */
-export interface ClientContext {
-  readonly reads: Reads;
-  readonly writes: Writes;
-  readonly leases: Leases;
-  /** Fires when the client is closed or no longer usable. Its reason is the error for all later calls. */
-  readonly over: AbortSignal;
-  /** The default timeout of an operation, in ms. */
-  readonly timeoutMs: number;
-  /** The resources that are released when the client is closed. */
-  readonly belongings: HeldResources;
-  watch(options: WatchOptions): Watch;
-}
+import type { ClientContext } from '../client-context.js';
 
 /** How long to wait for the revocation of the lease of a contender that gives up. */
 export const REVOKE_TIMEOUT_MS = 2_000;

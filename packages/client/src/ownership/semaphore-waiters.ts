@@ -4,8 +4,8 @@
  */
 import { TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { Mirror } from '../mirror/mirror.js';
-import { onAbort } from '../dispatch/abort.js';
-import type { ClientContext } from './ownership.js';
+import { onAbort } from '../abort.js';
+import type { ClientContext } from '../client-context.js';
 import { countAdmitted, hasOwner, queueOf } from './wait-queue.js';
 
 interface Waiter {

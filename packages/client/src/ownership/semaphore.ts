@@ -5,7 +5,8 @@ import type { MutationOptions } from '../options.js';
 import type { Writes } from '../writes.js';
 import { contend, type ContendOptions } from './contender.js';
 import { Fenced } from './fenced.js';
-import type { Ownership, ClientContext } from './ownership.js';
+import type { Ownership } from './ownership.js';
+import type { ClientContext } from '../client-context.js';
 import type { SemaphoreWaiters } from './semaphore-waiters.js';
 
 export interface PermitOptions extends ContendOptions {

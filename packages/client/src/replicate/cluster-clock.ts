@@ -4,7 +4,7 @@
  */
 import { KvdError } from '@kvd/protocol';
 import type { OperationOptions } from '../options.js';
-import type { ClientContext } from '../ownership/ownership.js';
+import type { ClientContext } from '../client-context.js';
 
 export class ClusterClock {
   /** The cluster's clock minus this process's monotonic clock. */

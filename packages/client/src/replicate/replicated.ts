@@ -17,7 +17,7 @@ import type { Entry } from '../entry.js';
 import { Membership } from '../groups/membership.js';
 import { Mirror } from '../mirror/mirror.js';
 import type { CloseOptions, MutationOptions, OperationOptions } from '../options.js';
-import type { ClientContext } from '../ownership/ownership.js';
+import type { ClientContext } from '../client-context.js';
 import { settlesWithin } from '../timeouts.js';
 import { compare, op } from '../txn.js';
 import type { ApplyResult } from './result-cache.js';

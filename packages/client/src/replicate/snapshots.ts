@@ -1,6 +1,6 @@
 /** Stores snapshots of any size by splitting them into values of at most PART_BYTES. */
 import type { OperationOptions } from '../options.js';
-import type { ClientContext } from '../ownership/ownership.js';
+import type { ClientContext } from '../client-context.js';
 import type { SnapshotHead, ObjectKeys } from './object-keys.js';
 
 const PART_BYTES = 512 * 1024;

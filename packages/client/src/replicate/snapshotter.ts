@@ -17,7 +17,7 @@ import { journalDigits, type TxnParts } from '@kvd/protocol';
 import type { Entry } from '../entry.js';
 import type { Membership } from '../groups/membership.js';
 import type { Mirror } from '../mirror/mirror.js';
-import type { ClientContext } from '../ownership/ownership.js';
+import type { ClientContext } from '../client-context.js';
 import { compare, op } from '../txn.js';
 import { hashOf, type ObjectStateMachine, type ObjectCheckpoint } from './machine.js';
 import type { SnapshotHead, ObjectKeys } from './object-keys.js';

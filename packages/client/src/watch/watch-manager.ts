@@ -2,7 +2,7 @@
  * Manages all watches of a client. Each is subscribed on the active link, and moves when another link becomes active.
  */
 import { KvdError, WATCHES_PER_CONNECTION_MAX, type WatchMessage, type WatchRequest } from '@kvd/protocol';
-import { isTimeout, onAbort } from '../dispatch/abort.js';
+import { isTimeout, onAbort } from '../abort.js';
 import type { Link } from '../connection/link.js';
 import type { Watch, WatchBounds } from './watch.js';
 import { Subscription } from './watch-subscription.js';

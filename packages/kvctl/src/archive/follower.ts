@@ -13,7 +13,7 @@ import type {
 } from '@kvd/recovery';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fetchBytes } from '../backup/fetch-bytes.js';
-import type { Store } from '../backup/with-store.js';
+import type { Store } from '../backup/with-recovery.js';
 import { reasonOf, refused, unavailable } from '../errors.js';
 import type { ClusterAccess } from '../replicas.js';
 import { LogWriter } from './log-writer.js';

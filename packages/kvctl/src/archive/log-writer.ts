@@ -6,7 +6,7 @@ import type {
   RecoveryWindow,
   SegmentBuilder,
 } from '@kvd/recovery';
-import type { Store } from '../backup/with-store.js';
+import type { Store } from '../backup/with-recovery.js';
 
 /** How often a part is written. This bounds how much of the latest changes can be missing from the archive. */
 const PART_MS = 3_000;

@@ -15,24 +15,27 @@ import { CLUSTER } from '../commands/cluster.js';
 import { HISTORY } from '../commands/history.js';
 import { KEY_COMMANDS } from '../commands/kv.js';
 import { LOAD } from '../commands/load.js';
-import { LEASES } from '../commands/lock.js';
+import { LEASES } from '../commands/lease.js';
+import { LOCKS } from '../commands/lock.js';
 import { RECOVERY } from '../commands/recover.js';
 import { SCRIPTS } from '../commands/run.js';
 import { SNAPSHOT } from '../commands/snapshot.js';
-import { JOURNAL, WATCH } from '../commands/watch.js';
+import { JOURNAL } from '../commands/journal.js';
+import { WATCH } from '../commands/watch.js';
 import { readVersion } from '../paths.js';
 import { COMPLETION, ownShell, SHELL_NAMES } from './completion-scripts.js';
 import { CONNECTS } from './define/globals.js';
 import { MEMBER } from './define/member.js';
 import { QUEUE } from './define/queue.js';
-import { TRIALS } from './define/trials.js';
+import { TRIALS } from './define/test-commands.js';
 import { oneOf } from './option-kinds.js';
-import { type AnyCommandRow, command, commandName, type CommandRows } from './table.js';
+import { type AnyCommandRow, command, commandName, type CommandRows } from './command-table.js';
 
 export const COMMANDS: CommandRows = {
   ...KEY_COMMANDS,
   ...WATCH,
   ...LEASES,
+  ...LOCKS,
   ...HISTORY,
   ...JOURNAL,
   ...QUEUE,

@@ -7,7 +7,7 @@ import { COMMANDS, GROUPS } from './commands.js';
 import { completeKeys, isBeforeKey } from './completion.js';
 import { defineGlobals, GLOBALS } from './define/globals.js';
 import { commandOf, findUnknown, plainText, shield, splitFlags, takeProgram, unshield } from './operands.js';
-import { type AnyCommandRow, dashed, defineRows, type RunRow } from './table.js';
+import { type AnyCommandRow, dashed, defineRows, type RunRow } from './command-table.js';
 import { helpAmidWords, rejectUnusedOptions, unknownOption, usageMessage, usedBy } from './usage-errors.js';
 
 const HELP_COLUMNS_MAX = 80;

@@ -10,7 +10,7 @@ import type { Arguments } from 'yargs';
 import { usage } from '../errors.js';
 import { COMMAND_NAMES, commandNamed, COMMANDS, GROUPS } from './commands.js';
 import { type GlobalOption, GLOBALS, TLS } from './define/globals.js';
-import { type AnyCommandRow, commandName } from './table.js';
+import { type AnyCommandRow, commandName } from './command-table.js';
 
 /** Names that other tools use, and the command that kvctl has for each. */
 const OTHER_NAMES: Readonly<Record<string, string>> = {

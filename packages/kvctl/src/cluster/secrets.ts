@@ -13,7 +13,7 @@ import path from 'node:path';
 import { CA, CertificateFiles } from '../cert/files.js';
 import { parseHost } from '../cert/names.js';
 import { makeDirectory } from '../io/files.js';
-import { ownToken, takeTokenFrom } from '../auth/own-token.js';
+import { ownToken, takeTokenFrom } from '../auth/current-token.js';
 import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../auth/auth-client.js';
 import { HOST } from './layout.js';
 

@@ -1,11 +1,12 @@
 /** `kvctl archive`: continuous archiving of a cluster, and point-in-time recovery into a new cluster. */
 import type { ArchiveReport } from '@kvd/recovery';
 import { parseMetricsAddress, serveMetrics } from '../archive/metrics-port.js';
-import { printRestored, withStore } from '../backup/with-store.js';
+import { withStore } from '../backup/with-recovery.js';
+import { printRestored } from '../backup/print-restored.js';
 import { CONNECTS } from '../cli/define/globals.js';
 import { at, number, read, scratch, parseSpanMs, text } from '../cli/option-kinds.js';
 import { NEW_CLUSTER } from '../cli/peers.js';
-import { command, type CommandRows } from '../cli/table.js';
+import { command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { pointInTimeText, timeOf } from '../io/entries.js';

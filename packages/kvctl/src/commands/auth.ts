@@ -17,7 +17,7 @@ import {
   text,
   wholeNumber,
 } from '../cli/option-kinds.js';
-import { type Args, command, type CommandRows } from '../cli/table.js';
+import { type Args, command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { usage } from '../errors.js';
 import { objectsIn } from '../http.js';

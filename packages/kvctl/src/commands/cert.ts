@@ -12,7 +12,7 @@ import { endText, certificateInfoOf, ownerText } from '../cert/certificate-info.
 import { CA, CertificateFiles } from '../cert/files.js';
 import { parseClient, parseHost } from '../cert/names.js';
 import { flag, numberOr, text } from '../cli/option-kinds.js';
-import { command, type OptionKind, type CommandRows } from '../cli/table.js';
+import { command, type OptionKind, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { CliError, EXIT, refused, unavailable, usage } from '../errors.js';
 import { splitAddress } from '../http.js';

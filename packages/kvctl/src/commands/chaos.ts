@@ -2,7 +2,7 @@
 import { CONNECTS } from '../cli/define/globals.js';
 import { flag, fraction, HOUR_MS, maybe, number } from '../cli/option-kinds.js';
 import { REPLICA_ID_MAX } from '../cli/peers.js';
-import { command, type OptionKind, type CommandRows } from '../cli/table.js';
+import { command, type OptionKind, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { CliError, EXIT, unavailable, usage } from '../errors.js';
 import { httpCall, type Method, parseObject } from '../http.js';

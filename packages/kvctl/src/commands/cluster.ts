@@ -1,7 +1,7 @@
 /** `kvctl cluster`: manages a local cluster, whose processes outlive the command. */
 import { flag, number, oneOf, readOr, wholeNumber } from '../cli/option-kinds.js';
 import { REPLICA_ID_MAX } from '../cli/peers.js';
-import { type AnyCommandRow, command, type OptionKind, type CommandRows } from '../cli/table.js';
+import { type AnyCommandRow, command, type OptionKind, type CommandRows } from '../cli/command-table.js';
 import { findReplica, applyFaultAction, type WhichReplica } from '../cluster/faults.js';
 import { etcdPortOf } from '../cluster/layout.js';
 import type { LocalCluster, ReplicaProcess } from '../cluster/local-cluster.js';

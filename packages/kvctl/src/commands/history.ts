@@ -8,7 +8,7 @@ import { historySentence } from '@kvd/health';
 import { DEFAULT_KEEP_MS, DEFAULT_KEEP_REVISIONS, type JsonFields, parseOperationId } from '@kvd/protocol';
 import { CONNECTS, CONNECTS_KEYS, READS_KEYS } from '../cli/define/globals.js';
 import { at, flag, HOUR_MS, HOURS_MAX, maybe, number, text } from '../cli/option-kinds.js';
-import { command, type CommandRows } from '../cli/table.js';
+import { command, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { type Change, type SlotLine, timelineText } from '../explain/slot-timeline.js';

@@ -4,7 +4,7 @@ import { JsonObject, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import { CHANGES_KEYS, READS_KEYS } from '../cli/define/globals.js';
 import { at, flag, lease, many, maybe, number, read, text, ttlOf } from '../cli/option-kinds.js';
-import { command, type CommandRows } from '../cli/table.js';
+import { command, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseObject } from '../http.js';

@@ -6,7 +6,7 @@ import { bytesField, leaseField } from '@kvd/protocol';
 import { readFileSync, statSync } from 'node:fs';
 import { AUTO, CHANGES_KEYS, READS_KEYS } from '../cli/define/globals.js';
 import { flag, lease, maybe, number, oneOf } from '../cli/option-kinds.js';
-import { type Args, command, dashed, type CommandRows } from '../cli/table.js';
+import { type Args, command, dashed, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, reasonOf, usage } from '../errors.js';
 import { counted } from '../io/bytes.js';
@@ -147,7 +147,8 @@ async function loadFrom(
   { from: url = '', fromUser: user = '', ...args }: Args<typeof has>,
 ): Promise<ExitCode> {
   const { out, note } = context;
-  const { EtcdGateway, EtcdMigration: EtcdMove } = await import('../load/etcd-migration.js');
+  const { EtcdGateway } = await import('../load/etcd-gateway.js');
+  const { EtcdMigration } = await import('../load/etcd-migration.js');
   const tls = {
     ca: readPem('ca', args.fromCa),
     cert: readPem('cert', args.fromCert),
@@ -163,7 +164,7 @@ async function loadFrom(
   const { revision, keys, moved, leases, deleted, tooLarge, different, extra } = await withProgress(
     'moving',
     'keys',
-    (onPage) => context.withClient((client) => new EtcdMove(etcd, client, { ...options, onPage }).run()),
+    (onPage) => context.withClient((client) => new EtcdMigration(etcd, client, { ...options, onPage }).run()),
   ).finally(() => etcd.close());
   if (tooLarge.count > 0)
     out.note(`kvctl: left out, because kvd takes keys up to 4 KiB and values up to 1 MiB: ${tooLarge.text}`);

@@ -1,14 +1,13 @@
 /**
- * `kvctl lease`, `lock` and `elect`: leases, distributed locks and leader election. The last two hold a lock or
- * leadership while a program runs, or until stdin closes. The program's own writes are not fenced automatically. It
- * receives the fencing token, and is fenced if its transactions compare the token with the createRevision of the
- * holder's key.
+ * `kvctl lock` and `kvctl elect`: hold a distributed lock or leadership while a program runs, or until stdin closes.
+ * The program's own writes are not fenced automatically. It receives the fencing token, and is fenced if its
+ * transactions compare the token with the createRevision of the holder's key.
  */
-import { type Entry, type KvdClient, KvdError, type LeaseStatus } from '@kvd/client';
-import { bytesField, type JsonFields, leaseJson } from '@kvd/protocol';
-import { CONNECTS, CHANGES, CHANGES_KEYS, READS, READS_KEYS } from '../cli/define/globals.js';
-import { flag, leaseOf, maybe, program, read, readOr, text, ttlOf } from '../cli/option-kinds.js';
-import { command, type CommandRows } from '../cli/table.js';
+import { type Entry, type KvdClient, KvdError } from '@kvd/client';
+import { bytesField, type JsonFields } from '@kvd/protocol';
+import { CHANGES, CHANGES_KEYS, READS_KEYS } from '../cli/define/globals.js';
+import { flag, maybe, program, read, readOr, text, ttlOf } from '../cli/option-kinds.js';
+import { command } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { describeError, EXIT, type ExitCode, usage } from '../errors.js';
 import { parseName, printable } from '../io/bytes.js';
@@ -22,72 +21,8 @@ const OWNER_MS = 1_000;
 const DEFAULT_LOCK_TTL = '10';
 const lockName = text('the name of the lock or the election');
 const lockTtl = `free it this many seconds after this process died [${DEFAULT_LOCK_TTL}]`;
-const leaseId = readOr('the number that lease grant printed', undefined, leaseOf);
-const ENDED = 'Exits with 1 when the lease has ended.';
 
-export const LEASES: CommandRows = {
-  'lease grant <seconds>': command({
-    about: 'create a lease and print its number',
-    uses: CONNECTS,
-    has: { seconds: readOr('end the lease when nobody renews it for this long', undefined, ttlOf) },
-    more: 'kvctl put --lease attaches keys, which are deleted when the lease ends.',
-    run: (context, { seconds: ttlMs }) =>
-      context.withClient(async (client) => {
-        // kvctl does not renew the lease, which outlives this process. A user who needs it for longer must renew it.
-        const lease = String((await client.lease.grant({ ttlMs, ...context.note })).id);
-        await context.out.result({ lease, ttlMs }, lease);
-      }),
-  }),
-
-  'lease revoke <lease>': command({
-    about: 'end a lease and delete its keys',
-    uses: CHANGES,
-    has: { lease: leaseId },
-    run: (context, { lease }) =>
-      context.withClient(async (client) => {
-        const { revision, deleted } = await client.lease.revoke(lease, context.note);
-        await context.out.result(
-          { lease: String(lease), ttlMs: 0, revision, deleted },
-          `deleted ${deleted}, revision ${revision}`,
-        );
-      }),
-  }),
-
-  'lease keep-alive <lease>': command({
-    about: 'renew a lease for its full time',
-    uses: CONNECTS,
-    has: { lease: leaseId },
-    more: ENDED,
-    run: (context, { lease }) =>
-      context.withClient(async (client) => {
-        await client.lease.keepAlive(lease);
-        const { ttlMs } = (await client.lease.show(lease)) ?? {};
-        if (ttlMs === undefined) return ended(context, lease);
-        return context.out.result({ lease: String(lease), ttlMs }, `lives for ${ttlMs / 1_000} s`);
-      }),
-  }),
-
-  'lease show <lease>': command({
-    about: 'show the time left and the keys of a lease',
-    uses: READS,
-    has: { lease: leaseId },
-    more: ENDED,
-    run: (context, { lease }) =>
-      context.withClient(async (client) => {
-        const status = await client.lease.show(lease);
-        return status === undefined ? ended(context, lease) : printLease(context, status, true);
-      }),
-  }),
-
-  'lease list': command({
-    about: 'list all leases',
-    uses: READS,
-    run: (context) =>
-      context.withClient(async (client) => {
-        for await (const status of client.lease.list()) await printLease(context, status, false);
-      }),
-  }),
-
+export const LOCKS: CommandRows = {
   'lock <name> [program]': command({
     about: 'hold a lock while a program runs',
     uses: CHANGES_KEYS,
@@ -141,22 +76,6 @@ export const LEASES: CommandRows = {
     },
   }),
 };
-
-function ended({ out }: Context, id: number): ExitCode {
-  return out.negative('KVD_LEASE_NOT_FOUND', `lease ${id} has expired, was revoked or never was`);
-}
-
-function printLease(
-  { out }: Context,
-  { id, ttlMs, remainingMs, keys }: LeaseStatus,
-  withKeys: boolean,
-): Promise<void> {
-  const lines = [
-    `${id}\t${remainingMs / 1_000} s left of ${ttlMs / 1_000} s`,
-    ...(withKeys ? keys.map(printable) : []),
-  ];
-  return out.result(leaseJson({ lease: id, ttlMs, remainingMs, keys }, withKeys), lines.join('\n  '));
-}
 
 /** A lock or leadership to acquire. */
 interface HoldRequest {

@@ -10,10 +10,10 @@ import {
   type ScanPage,
 } from '@kvd/protocol';
 import type { KvState } from '@kvd/state';
-import { withStore } from '../backup/with-store.js';
+import { withStore } from '../backup/with-recovery.js';
 import { CHANGES_KEYS } from '../cli/define/globals.js';
 import { at, flag, maybe, number, scratch } from '../cli/option-kinds.js';
-import { command, type CommandRows } from '../cli/table.js';
+import { command, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { refused, usage } from '../errors.js';
 import { pointInTimeText, timeOf } from '../io/entries.js';

@@ -3,22 +3,14 @@ import type { KvdClient } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
 import { CHANGES, READS_KEYS } from '../cli/define/globals.js';
 import { flag, numberOr, text } from '../cli/option-kinds.js';
-import { type Args, command, type CommandRows } from '../cli/table.js';
+import { type Args, command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { CliError, describeError, EXIT, type ExitCode, exitCodeOf } from '../errors.js';
 import { type Encoding, plural } from '../io/bytes.js';
 import { nameOf, readText } from '../io/input.js';
-import {
-  Executor,
-  headOf,
-  OperationError,
-  operationText,
-  parseLine,
-  type ScriptOperation,
-  since,
-} from '../script/operations.js';
-import { WordsError } from '../script/words.js';
+import { Executor, headOf, operationText, since } from '../script/operations.js';
 import { exitCodeOfSignal } from '../stop.js';
+import { parseScript, ScriptError, type ScriptLine } from '../script/parse-script.js';
 
 const SCRIPT_BYTES_MAX = 64 * 1024 * 1024;
 
@@ -130,51 +122,4 @@ async function runScript(
   if (!stop?.aborted) return exitCode;
   out.note('kvctl: interrupted');
   return exitCodeOfSignal('SIGINT');
-}
-
-interface ScriptLine {
-  /** Counted from 1. */
-  readonly line: number;
-  readonly operation: ScriptOperation;
-}
-
-/** A script line that is not a valid operation. `message` begins with the line number. */
-export class ScriptError extends Error {
-  constructor(
-    readonly line: number,
-    message: string,
-  ) {
-    super(`line ${line}: ${message}`);
-    this.name = 'ScriptError';
-  }
-}
-
-/**
- * Parses and validates the whole script before any of it runs.
- * @throws ScriptError for the first invalid line
- */
-export function parseScript(text: string, encoding: Encoding = 'text'): ScriptLine[] {
-  const operations: ScriptLine[] = [];
-  const lines = text.split('\n');
-  for (let index = 0; index < lines.length; ) {
-    const line = index + 1;
-    let part = lines[index++] ?? '';
-    for (;;) {
-      try {
-        const operation = parseLine(part, encoding);
-        if (operation !== null) operations.push({ line, operation });
-        break;
-      } catch (error) {
-        if (!(error instanceof OperationError || error instanceof WordsError)) throw error;
-        // A later line may close the quote.
-        const quote = error instanceof WordsError ? error.openQuote : undefined;
-        let end = index;
-        while (quote !== undefined && lines[end]?.includes(quote) === false) end++;
-        if (quote === undefined || end === lines.length) throw new ScriptError(line, error.message);
-        part = [part, ...lines.slice(index, end + 1)].join('\n');
-        index = end + 1;
-      }
-    }
-  }
-  return operations;
 }

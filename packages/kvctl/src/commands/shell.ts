@@ -10,7 +10,7 @@ import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { completeLine, NOT_IN_SHELL, OPERATION_NAMES } from '../cli/completion.js';
 import { GLOBALS, VALUED } from '../cli/define/globals.js';
-import type { RunCommand } from '../cli/table.js';
+import type { RunCommand } from '../cli/command-table.js';
 import { typedAmong } from '../cli/usage-errors.js';
 import { Context, type GlobalArgs } from '../context.js';
 import { describeError, EXIT, type ExitCode, exitCodeOf, usage } from '../errors.js';

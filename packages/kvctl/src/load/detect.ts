@@ -109,7 +109,7 @@ function isDump(text: string): boolean {
 }
 
 async function isTable(text: string): Promise<boolean> {
-  return (await import('./table.js')).findHeader(text) !== undefined;
+  return (await import('./csv.js')).findHeader(text) !== undefined;
 }
 
 function haveSameEntries(a: readonly LoadItem[], b: readonly LoadItem[]): boolean {

@@ -113,7 +113,7 @@ export function typographicQuotes(text: string): string {
 export const KEYS_ONLY = 'no key has a value: run etcdctl without --keys-only';
 
 /**
- * True for a key in the wait queue of a lock or an election (packages/client/src/ownership.ts). Without its lease it
+ * True for a key in the wait queue of a lock or an election (wait-queue.ts in @kvd/client). Without its lease it
  * would block every other client forever. Old dumps have no "lease" field, so only the key identifies it.
  */
 export function isLockQueueKey(key: Uint8Array): boolean {

@@ -46,7 +46,7 @@ async function parse(format: LoadFormat, { text, whole, encoding, isGuess }: Sou
     case 'tsv': {
       // Spreadsheets save tables with any separator under either extension.
       const separators = isGuess ? undefined : format === 'tsv' ? ['\t'] : [',', ';', '|'];
-      const { readTable } = await import('./table.js');
+      const { readTable } = await import('./csv.js');
       return withoutStackTraces(() => readTable(whole, encoding, separators));
     }
     case 'yaml': {

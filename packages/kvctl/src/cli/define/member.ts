@@ -3,7 +3,7 @@ import { MEMBERS_MAX, type MemberChange } from '@kvd/protocol';
 import { usage } from '../../errors.js';
 import { flag, maybe, secondsAsMs, wholeNumber } from '../option-kinds.js';
 import { REPLICA_ID_MAX } from '../peers.js';
-import { command, type OptionKind, late, type AnyCommandRow, type CommandRows } from '../table.js';
+import { command, type OptionKind, late, type AnyCommandRow, type CommandRows } from '../command-table.js';
 import { CONNECTS } from './globals.js';
 
 const members = () => import('../../commands/members.js');

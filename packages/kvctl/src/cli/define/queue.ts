@@ -14,7 +14,7 @@ import {
   text,
   wholeNumber,
 } from '../option-kinds.js';
-import { command, late, type CommandRows } from '../table.js';
+import { command, late, type CommandRows } from '../command-table.js';
 import { CONNECTS, CHANGES, CHANGES_KEYS, READS } from './globals.js';
 
 const SECONDS_MAX = 366 * 86_400;

@@ -18,7 +18,7 @@ import {
 } from '@kvd/protocol';
 import { Operation, type Task } from '../core/operation.js';
 import { utf8 } from '../bytes.js';
-import type { Dispatcher } from './dispatcher.js';
+import type { Dispatcher } from './sender-driver.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
 import { bad, checkConsistency, checkSignal, checkTimeout, noteOf, type Settings } from '../checks.js';
 

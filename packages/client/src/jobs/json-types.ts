@@ -19,7 +19,7 @@ export type StepResult<T> =
       : NullForUndefined<Jsonified<T>>
     : Jsonified<T>;
 
-// Two details above keep generic code compiling; jsonified.test.ts checks both.
+// Two details above keep generic code compiling; json-types.test.ts checks both.
 // - While T is a type parameter, the compiler treats `Known` as unknown. The first branch is then never, so the whole
 //   type is assignable to T.
 // - `Required<T>` makes the compiler compare two instances structurally. Otherwise it would treat T as invariant, and a

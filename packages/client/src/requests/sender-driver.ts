@@ -1,12 +1,12 @@
 /**
- * Drives the Sender of `@kvd/protocol`, the state machine that sends and retries every operation, with real connections
+ * Drives the Sender (core/sender.ts), the state machine that sends and retries every operation, with real connections
  * and a real clock. One timer serves all operations; watches (watch-manager.ts) share that timer and the links.
  */
 import { type ErrorCode, KvdError, type SessionId, withCause } from '@kvd/protocol';
 import { KEEP_ALIVE_MS, Sender, type SenderOptions } from '../core/sender.js';
 import type { Operation } from '../core/operation.js';
 import { exactSteadyMs } from '@kvd/socket';
-import { onAbort } from './abort.js';
+import { onAbort } from '../abort.js';
 import { Connector, type ConnectorOptions } from '../connection/connector.js';
 import { firstConnection, type FirstConnectionOptions } from '../connection/first-connection.js';
 import type { Link } from '../connection/link.js';

@@ -17,7 +17,7 @@ import {
   secondsAsMs,
   text,
 } from '../option-kinds.js';
-import { command, late, type CommandRows } from '../table.js';
+import { command, late, type CommandRows } from '../command-table.js';
 import { AUTO, READS } from './globals.js';
 
 const DAY_SECONDS = 86_400;

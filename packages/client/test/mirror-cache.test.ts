@@ -1,7 +1,7 @@
 /** Tests that a consumer of a mirror's changes converges to the mirror's contents, however slowly it reads. */
 import fc from 'fast-check';
 import t from 'tap';
-import { MirrorCopy } from '../src/mirror/copy.js';
+import { MirrorCopy } from '../src/mirror/mirror-cache.js';
 import { LatestChanges } from '../src/mirror/latest-changes.js';
 import { WatchEvent } from '../src/watch/watch-event.js';
 

@@ -1,0 +1,57 @@
+/** Detects, right after the first handshake, that a new client's endpoints belong to different clusters. */
+import { KvdError, type Welcome } from '@kvd/protocol';
+import type { ClientSocketOptions } from '@kvd/socket';
+import type { Connector } from './connector.js';
+import type { OpenSocket } from './link.js';
+
+/** How long to wait for the other endpoints, so that an unresponsive one does not delay the application. */
+const OTHER_ENDPOINT_TIMEOUT_MS = 300;
+
+/**
+ * Checks that the endpoints given to a new client belong to one cluster. A replica that lost its disk may have
+ * bootstrapped a new cluster at the address of a member.
+ *
+ * Contacts only the endpoints that are not members of the active replica's cluster; usually there are none. An endpoint
+ * that merely belongs to another cluster causes a warning.
+ *
+ * @throws KvdError KVD_WRONG_CLUSTER: another cluster lists the active replica's address as a member, or most of the
+ *   endpoints belong to another cluster
+ */
+export async function refuseOtherCluster({ current, options: given }: Connector): Promise<void> {
+  if (!current?.welcome) return;
+  const { address, token } = current;
+  const { clusterId, members } = current.welcome;
+  const { endpoints, openSocket, name, handshakeTimeoutMs } = given;
+  const options = { name, handshakeTimeoutMs, token };
+  const known = new Set([address, ...members.map((member) => member.address)]);
+  const asked = clusterId === '' ? [] : endpoints.filter((endpoint) => !known.has(endpoint));
+  const answers = await Promise.all(asked.map((endpoint) => welcomeOf(endpoint, openSocket, options)));
+  const others = asked.filter((_, i) => ![undefined, '', clusterId].includes(answers[i]?.clusterId));
+  if (others.length === 0) return;
+  const message = `${others.join(', ')}: this is another cluster than at ${address}; give the endpoints of one`;
+  const isClaimed = answers.some(
+    (theirs) =>
+      theirs?.clusterId !== clusterId && theirs?.members.some((member) => member.address === address),
+  );
+  if (isClaimed || others.length * 2 > endpoints.length) throw new KvdError('KVD_WRONG_CLUSTER', message);
+  process.emitWarning(message);
+}
+
+/** Resolves with the endpoint's welcome message, or with undefined if none arrives. */
+function welcomeOf(
+  endpoint: string,
+  openSocket: OpenSocket,
+  options: ClientSocketOptions,
+): Promise<Welcome | undefined> {
+  return new Promise((resolve) => {
+    const end = (welcome?: Welcome): void => {
+      clearTimeout(timer);
+      socket.close();
+      resolve(welcome);
+    };
+    const none = (): void => end();
+    const timer = setTimeout(none, OTHER_ENDPOINT_TIMEOUT_MS);
+    const events = { onWelcome: end, onClosed: none, onResponse: none, onWatchMessage: none, onMoving: none };
+    const socket = openSocket(endpoint, options, events);
+  });
+}

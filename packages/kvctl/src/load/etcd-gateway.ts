@@ -1,0 +1,189 @@
+/**
+ * A client for etcd's JSON gateway, which etcd has served alongside gRPC since 3.4. The gateway encodes keys and values
+ * as base64 and 64-bit integers as strings, and omits fields that are zero or empty.
+ */
+import { errorMessage, type JsonFields, LEASE_TTL_MS_MAX, parseBase64, prefixEnd } from '@kvd/protocol';
+import { once } from 'node:events';
+import http from 'node:http';
+import https from 'node:https';
+import { text as textOfStream } from 'node:stream/consumers';
+import { CliError, refused, unavailable, usage } from '../errors.js';
+import { objectsIn, parseObject } from '../http.js';
+
+interface EtcdAccess {
+  /** http://HOST:PORT, or https. */
+  readonly url: string;
+  /** Empty: none. */
+  readonly user: string;
+  readonly password: string;
+  /** Contents of PEM files. */
+  readonly tls: https.AgentOptions;
+}
+
+export interface EtcdEntry {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  /** 0: none. */
+  readonly lease: bigint;
+}
+
+interface EtcdPage {
+  readonly entries: readonly EtcdEntry[];
+  /** The number of keys from the first key of this page to the end of the range. */
+  readonly count: number;
+  readonly revision: string;
+}
+
+interface EtcdLease {
+  readonly ttlMs: number;
+  readonly leftMs: number;
+}
+
+const TIMEOUT_MS = 30_000;
+/** etcd's marker for an unbounded range. */
+const NO_END = Buffer.of(0);
+
+export class EtcdGateway {
+  readonly name: string;
+  private readonly url: URL;
+  private readonly agent: http.Agent;
+  private token = '';
+
+  /** @throws CliError usage if the URL is invalid */
+  constructor(
+    private readonly access: EtcdAccess,
+    private readonly stop?: AbortSignal,
+  ) {
+    const url = URL.canParse(access.url) ? new URL(access.url) : null;
+    if (url === null || !/^https?:$/.test(url.protocol) || url.pathname !== '/' || url.username !== '')
+      throw usage(`--from: '${access.url}' is not http://HOST:PORT or https://HOST:PORT`);
+    this.url = url;
+    this.name = `the etcd at ${url.host}`;
+    const options = { keepAlive: true, maxSockets: 16 };
+    this.agent =
+      url.protocol === 'https:' ? new https.Agent({ ...options, ...access.tls }) : new http.Agent(options);
+  }
+
+  close(): void {
+    this.agent.destroy();
+  }
+
+  /**
+   * Returns the next page of keys that begin with `prefix`, starting at `from`, as of `revision` (0 for the current
+   * one).
+   * @throws CliError refused, including when etcd has compacted the revision; unavailable
+   */
+  async range(prefix: Uint8Array, from: Uint8Array, limit: number, revision: string): Promise<EtcdPage> {
+    const end = prefixEnd(prefix);
+    const answer = await this.ask('/v3/kv/range', {
+      key: base64(from.length === 0 ? NO_END : from),
+      range_end: base64(end.length === 0 ? NO_END : end),
+      limit: String(limit),
+      revision,
+    });
+    const { kvs = [], count = '0', header } = answer;
+    if (!Array.isArray(kvs) || typeof header !== 'object' || header === null) throw this.strange('no header');
+    return {
+      entries: kvs.map((kv: JsonFields) => this.entryOf(kv)),
+      count: Number(count),
+      revision: textOf((header as JsonFields)['revision'], '0'),
+    };
+  }
+
+  /** The ids of all leases. */
+  async leases(): Promise<bigint[]> {
+    const { leases } = await this.ask('/v3/lease/leases', {});
+    return objectsIn(leases).map(({ ID }) => BigInt(String(ID)));
+  }
+
+  /** Returns null if the lease has expired. */
+  async lease(id: bigint): Promise<EtcdLease | null> {
+    const { TTL = '0', grantedTTL = '0' } = await this.ask('/v3/lease/timetolive', { ID: String(id) });
+    if (Number(grantedTTL) <= 0 || Number(TTL) < 0) return null;
+    const ttlMs = Math.min(Number(grantedTTL) * 1_000, LEASE_TTL_MS_MAX);
+    // etcd reports whole seconds, rounded down.
+    return { ttlMs, leftMs: Math.min((Number(TTL) + 1) * 1_000, ttlMs) };
+  }
+
+  private async ask(path: string, body: JsonFields): Promise<JsonFields> {
+    if (this.access.user !== '' && this.token === '') await this.authenticate();
+    try {
+      return await this.post(path, body);
+    } catch (error) {
+      // A token becomes invalid after a few minutes, when etcd's leader restarts, or when its users or roles change.
+      if (
+        !(error instanceof CliError) ||
+        !/invalid auth token|revision of auth store is old/.test(error.message)
+      )
+        throw error;
+      await this.authenticate();
+      return this.post(path, body);
+    }
+  }
+
+  private async authenticate(): Promise<void> {
+    const { user: name, password } = this.access;
+    this.token = '';
+    const { token } = await this.post('/v3/auth/authenticate', { name, password });
+    if (typeof token !== 'string') throw this.strange('no token');
+    this.token = token;
+  }
+
+  private async post(path: string, body: JsonFields): Promise<JsonFields> {
+    const { statusCode: status, text } = await this.send(path, JSON.stringify(body));
+    let answer: JsonFields;
+    try {
+      answer = parseObject(text);
+    } catch (error) {
+      throw this.strange(error instanceof SyntaxError ? `HTTP ${status} without JSON` : 'no object');
+    }
+    if (status === 200) return answer;
+    throw refused(`${this.name}: ${textOf(answer['message'] ?? answer['error'], `HTTP ${status}`)}`);
+  }
+
+  private async send(path: string, body: string) {
+    const headers = {
+      'content-type': 'application/json',
+      ...(this.token !== '' && { authorization: this.token }),
+    };
+    const late = AbortSignal.timeout(TIMEOUT_MS);
+    const signal = this.stop === undefined ? late : AbortSignal.any([late, this.stop]);
+    const request = (this.url.protocol === 'https:' ? https : http).request(new URL(path, this.url), {
+      method: 'POST',
+      headers,
+      agent: this.agent,
+      signal,
+    });
+    try {
+      const [response] = (await once(request.end(body), 'response')) as [http.IncomingMessage];
+      return { statusCode: response.statusCode, text: await textOfStream(response) };
+    } catch (error) {
+      if (this.stop?.aborted) throw error;
+      const why = late.aborted ? `no answer within ${TIMEOUT_MS / 1_000} s` : whyNot(errorMessage(error));
+      throw unavailable(`${this.name}: ${why || 'no connection'}`);
+    }
+  }
+
+  private entryOf({ key, value = '', lease = '0' }: JsonFields): EtcdEntry {
+    const [keyBytes, valueBytes] = [key, value].map((text) => parseBase64(String(text)));
+    if (!keyBytes || !valueBytes) throw this.strange('a key or value is not base64');
+    return { key: keyBytes, value: valueBytes, lease: BigInt(String(lease)) };
+  }
+
+  private strange(why: string): CliError {
+    return refused(`${this.name} does not answer as etcd does: ${why}`);
+  }
+}
+
+/** Adds the relevant option to an OpenSSL certificate error. */
+function whyNot(message: string): string {
+  if (/alert certificate required/.test(message)) return 'it asks for a certificate: --from-cert, --from-key';
+  return /certificate/.test(message) ? `${message}: --from-ca names the file with its CA` : message;
+}
+
+/** The text in a field of JSON. */
+function textOf(value: unknown, absent: string): string {
+  return typeof value === 'string' ? value : absent;
+}
+
+const base64 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64');

@@ -1,0 +1,68 @@
+/** Prints a line, or runs a program, for each watch event or journal entry as it arrives. */
+import type { JsonFields } from '@kvd/protocol';
+import { isUtf8 } from 'node:buffer';
+import { number, program, text } from '../cli/option-kinds.js';
+import type { Context } from '../context.js';
+import { EXIT, type ExitCode } from '../errors.js';
+import { runProgram } from './program.js';
+import type { Stop } from '../stop.js';
+
+/** Longer values might not fit into the environment of a process. */
+const ENV_VALUE_BYTES_MAX = 64 * 1024;
+
+/** How an event or an entry is printed, or given to a program. */
+interface ItemOutput {
+  readonly json: JsonFields;
+  readonly text: string;
+  /** The position in the stream, for the message if the program fails. */
+  readonly place: string;
+  /** Values that do not fit are left out. The JSON on the program's stdin always has everything. */
+  readonly env: () => Record<string, string>;
+}
+
+interface EachItemOptions {
+  /** If empty, items are printed instead. */
+  readonly program: readonly string[];
+  readonly limit: number | undefined;
+  readonly keepGoing?: boolean;
+}
+
+/** Returns the exit code of the first program that failed, or that of the signal. */
+export async function emitEach<T>(
+  { out }: Context,
+  { program: words, limit, keepGoing }: EachItemOptions,
+  stop: Stop,
+  items: AsyncIterable<T>,
+  describe: (item: T) => ItemOutput,
+): Promise<ExitCode> {
+  let count = 0;
+  let exitCode: ExitCode = EXIT.done;
+  for await (const item of items) {
+    // Items that arrived before the signal may still be buffered.
+    if (stop.by !== null) break;
+    const output = describe(item);
+    if (words.length === 0) await out.result(output.json, output.text);
+    else {
+      const ended = await runProgram({
+        words,
+        env: output.env(),
+        input: `${JSON.stringify(output.json)}\n`,
+        stop,
+        out,
+      });
+      exitCode ||= ended;
+      if (ended !== 0) {
+        out.note(`kvctl: ${words[0]} ended with ${ended} at ${output.place}`);
+        if (!keepGoing) break;
+      }
+    }
+    if (++count === limit) return exitCode;
+  }
+  return stop.by === null ? exitCode : stop.exitCode;
+}
+
+export function variable(name: string, bytes: Uint8Array): Record<string, string> {
+  if (bytes.length > ENV_VALUE_BYTES_MAX) return {};
+  if (isUtf8(bytes) && !bytes.includes(0)) return { [name]: Buffer.from(bytes).toString('utf8') };
+  return { [`${name}_BASE64`]: Buffer.from(bytes).toString('base64') };
+}
