@@ -57,9 +57,9 @@ test('drill list explains every drill', async (t) => {
 
 test('a usage error exits with code 2 and an explanation, before anything is started', async (t) => {
   const cases: readonly [readonly string[], RegExp][] = [
-    [['drill'], /say which/],
+    [['drill'], /missing subcommand/],
     [['drill', 'run'], /<names?\.*> is missing: kvctl drill run /],
-    [['drill', 'run', 'earthquake'], /there is no drill 'earthquake'/],
+    [['drill', 'run', 'earthquake'], /unknown drill 'earthquake'/],
     [['drill', 'run', 'crash-two-of-five', '--replicas', '3'], /needs at least 5 replicas/],
     [['drill', 'run', 'crash-leader', '--replicas', '2'], /from 3 to 9/],
     [['drill', 'run', 'crash-leader', '--duration', '0'], /--duration/],

@@ -148,7 +148,7 @@ test('three replicas report a failing command, and the procedure of the manual l
     'all before it was flushed',
   );
   t.notMatch(planned.stdout, /hunter2|MAY BE LOST/);
-  t.match(await kvctl([...plan, '--skip', String(slot)]), { code: 2, stderr: /is not SLOT:INDEX/ });
+  t.match(await kvctl([...plan, '--skip', String(slot)]), { code: 2, stderr: /expected SLOT:INDEX/ });
   t.match(await kvctl(apply.filter((word) => word !== '--accept-loss')), {
     code: 4,
     stderr: /SKIPPED.*--accept-loss/,

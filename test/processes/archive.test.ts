@@ -42,7 +42,7 @@ test('archiving continues through a rolling upgrade under load', {
   const archiver = new Archiver(t, cluster.endpoints);
   archiver.start();
   const waits = (): boolean =>
-    archiver.events('waiting').some(({ reason }) => /before 0.3.0/.test(String(reason)));
+    archiver.events('waiting').some(({ reason }) => /older than 0.3.0/.test(String(reason)));
   await until(waits, 'word that the release is too old', () => archiver.stdout);
   const revisions: number[] = [];
   for (const id of cluster.ids) {

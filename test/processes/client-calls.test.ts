@@ -125,7 +125,7 @@ t.test('values can be parsed as JSON wherever they are returned', async (t) => {
   for await (const { events } of kv.history({ key: 'j/a' })) told.push(events[0]?.json());
   t.strictSame(told, [{ on: true }, undefined]);
   const plain = await kv.get('j/b');
-  t.throws(() => plain?.json(), { name: 'SyntaxError', message: /'j\/b' is no JSON/ });
+  t.throws(() => plain?.json(), { name: 'SyntaxError', message: /'j\/b' is not valid JSON/ });
 });
 
 t.test('list() returns at most 10,000 entries unless a limit is given', async (t) => {
@@ -218,7 +218,7 @@ t.test('connect() mentions failFast after it times out, and does not wait with f
   const endpoints = `127.0.0.1:${(server.address() as AddressInfo).port}`;
   await t.rejects(connect({ endpoints, timeoutMs: 2_000 }), { code: 'KVD_UNAVAILABLE', message: /failFast/ });
   await t.rejects(connect({ endpoints, timeoutMs: 600_000, failFast: true }), {
-    message: /^no endpoint answered \(/,
+    message: /^no endpoint responded \(/,
   });
 });
 

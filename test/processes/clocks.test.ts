@@ -66,12 +66,12 @@ Date.now = () => now() + Number(readFileSync(${JSON.stringify(aheadMs)}, 'utf8')
     const at = new Date(atMs).toISOString();
     const kvctl = (...words: readonly string[]): Promise<RunResult> =>
       runProgram(kvctlBin, ['-e', cluster.address(1), ...words, '--at', at]);
-    const found = new RegExp(`as of revision ${revision}, made 20.*Z, the last one until ${at}`);
+    const found = new RegExp(`as of revision ${revision}, created 20.*Z, the latest as of ${at}`);
     const value = `after ${jumpMs}`;
     t.match(await kvctl('get', 'shop/a'), { code: 0, stdout: value, stderr: found });
     t.match(await kvctl('scan', 'shop/'), { code: 0, stdout: `shop/a\t${value}\n`, stderr: found });
     const history = await kvctl('restore-keys', 'shop/', '--dry-run');
-    t.match(history, { code: 0, stdout: /1 to put back/, stderr: found });
+    t.match(history, { code: 0, stdout: /1 to restore/, stderr: found });
     const [, port] = cluster.address(1).split(':');
     const read = await http(Number(port), 'GET', `/v1/kv/shop/a?at=${at}`);
     t.equal(read.text, value);

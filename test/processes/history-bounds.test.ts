@@ -30,7 +30,7 @@ t.test('kvctl reports how far back the history is retained', async (t) => {
     JSON.stringify({ key: `k${i}`, value: 'v'.repeat(1_000) }),
   );
   writeFileSync(file, lines.join('\n'));
-  t.notMatch((await kvctl('load', file)).stderr, 'push out');
+  t.notMatch((await kvctl('load', file)).stderr, 'evict');
   await kv.setRetention({ keepRevisions: 100, keepMs: 0 });
-  t.match((await kvctl('load', file)).stderr, /keeps 100 revisions.* may push out older changes/);
+  t.match((await kvctl('load', file)).stderr, /keeps 100 revisions.* may evict older changes/);
 });

@@ -25,7 +25,7 @@ t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster',
     t.match(environmentOf(Number(jsonLines(up)[0]?.['pid'])), MEMORY_SETTINGS, 'it bounds its memory');
   t.same(await cluster('up', ...founding, '--', ...flags), {
     ...up,
-    stderr: `the cluster in ${dir} is up already\n`,
+    stderr: `the cluster in ${dir} is already up\n`,
   });
   for (const _ of [1, 2]) {
     const other = await cluster('up', '--', '--log-level', 'error');
@@ -51,14 +51,14 @@ t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster',
   t.match(jsonLines(await cluster('reconnect', 'leader')), [{ id: 1, state: 'running' }]);
   t.match(jsonLines(await cluster('slow-disk', 'leader', '1')), [{ id: 1 }]);
   t.match(jsonLines(await cluster('kill', 'leader')), [{ id: 1, state: 'stopped', pid: null }]);
-  t.match(await cluster('kill', 'leader'), { code: 4, stderr: /no replica runs/ });
+  t.match(await cluster('kill', 'leader'), { code: 4, stderr: /no replica is running/ });
   t.equal((await cluster('kill', '1')).code, 4, 'it is not running');
   t.equal((await cluster('restart', '1')).code, 0);
   t.equal((await runProgram(kvctlBin, ['-e', `127.0.0.1:${port}`, 'get', 'a'])).stdout, '1\n');
   const member = (...args: string[]) => runProgram(kvctlBin, ['-e', `127.0.0.1:${port}`, 'member', ...args]);
   t.match(jsonLines(await cluster('add')), [{ id: 2, state: 'running', address: `127.0.0.1:${port + 1}` }]);
   const added = await member('add', '2');
-  t.match(added, { code: 0, stdout: /^replica 2 is a voter\nsurvives the crash of 0/ }, added.stderr);
+  t.match(added, { code: 0, stdout: /^replica 2 is a voter\ntolerates the crash of 0/ }, added.stderr);
   t.match(jsonLines(await cluster('restart', '2')), [{ id: 2, state: 'running' }]);
   const removed = await member('remove', '2');
   t.match(removed, { code: 0, stdout: /^replica 2 is no longer a member\n/ }, removed.stderr);
@@ -68,7 +68,7 @@ t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster',
   const other = path.join(dir, 'other');
   const taken = await runProgram(kvctlBin, ['cluster', 'up', ...founding, '--dir', other]);
   t.equal(taken.code, 4);
-  t.match(taken.stderr, new RegExp(`port ${port} is taken`));
+  t.match(taken.stderr, new RegExp(`port ${port} is in use`));
   t.match(jsonLines(await cluster('down')), [{ state: 'stopped' }]);
   t.match(jsonLines(await cluster('wipe', '1')), [{ state: 'stopped' }]);
 });
@@ -79,7 +79,7 @@ t.test('flags that kvd rejects are a usage error, and the next start keeps the o
   const up = (...args: string[]) => runProgram(kvctlBin, ['cluster', 'up', '--dir', dir, ...args]);
   const bogus = await up('--replicas', '1', '--port', String(port), '--', '--bogus', '1');
   t.equal(bogus.code, 2);
-  t.match(bogus.stderr, /replica 1 ended: exit 2 .*\n.*bogus/);
+  t.match(bogus.stderr, /replica 1 exited: exit 2 .*\n.*bogus/);
   t.match(await up('--'), { code: 0, stdout: `replica 1  127.0.0.1:${port}  running` });
 });
 
@@ -118,7 +118,7 @@ t.test('npm start loads the sample, stops cleanly, and has all data the second t
   const again = await runProgram(main, ['--dir', dir]);
   t.equal(again.code, 4, 'the cluster cannot be started twice at the same time');
   await runProgram(kvctlBin, ['cluster', 'kill', leader, '--dir', dir]);
-  await first.waitFor(new RegExp(`replica ${leader} ended`));
+  await first.waitFor(new RegExp(`replica ${leader} exited`));
   await first.waitFor(/leader is replica/);
   const added = await runProgram(kvctlBin, ['-o', 'json', 'cluster', 'add', '--dir', dir]);
   t.match(jsonLines(added), [{ id: 4, state: 'running' }], added.stderr);

@@ -80,7 +80,7 @@ class Running {
   async says(what: RegExp): Promise<void> {
     while (!what.test(this.stdout + this.stderr)) {
       const { exitCode } = this.child;
-      if (exitCode !== null) throw new Error(`it ended with ${exitCode}: ${this.stdout}${this.stderr}`);
+      if (exitCode !== null) throw new Error(`it exited with ${exitCode}: ${this.stdout}${this.stderr}`);
       await new Promise<void>((resolve) => {
         this.changed = resolve;
       });
@@ -244,7 +244,7 @@ t.test('kvctl on one replica', async (t) => {
     await client.delete({ prefix: 'shop/' });
     await client.close();
     const asked = ['restore-keys', 'shop/', '--revision', String(revision)];
-    const plan = `put    shop/1\tone\nput    shop/2\ttwo\n2 to put back, 0 to delete, 0 as they were; --if-unchanged-since ${revision + 1} does just this\n`;
+    const plan = `put    shop/1\tone\nput    shop/2\ttwo\n2 to restore, 0 to delete, 0 unchanged; --if-unchanged-since ${revision + 1} applies exactly these changes\n`;
     await check(t, [...asked, '--dry-run'], 0, plan);
     const done = `{"revision":${revision + 2},"put":2,"deleted":0,"same":0}\n`;
     await check(t, [...asked, '-o', 'json'], 0, done);
@@ -288,7 +288,7 @@ t.test('kvctl on one replica', async (t) => {
       /^put a 1 1\n\{"type":"put","key":"a",.*\}\n$/,
     );
     const failed = await check(t, [...run, '--', 'sh', '-c', 'echo x; exit 7'], 7, 'x\n');
-    t.match(failed.stderr, /sh ended with 7 at revision 1/);
+    t.match(failed.stderr, /sh exited with 7 at revision 1/);
     await check(t, [...run, '--limit', '2', '--keep-going', '--', 'sh', '-c', 'echo x; exit 7'], 7, 'x\nx\n');
     await check(t, [...run, '--', '/no/such/program'], 127, '');
     await kvctl(['--hex', 'put', '7700', 'ff']);
@@ -308,7 +308,7 @@ t.test('kvctl on one replica', async (t) => {
     const busy = await check(t, ['lock', 'm', '--try', '--', 'echo', 'mine'], 1, '');
     t.match(busy.stderr, /KVD_CONDITION_FALSE/);
     const late = await check(t, ['lock', 'm', '--timeout', '3000', '--', 'echo', 'mine'], 1, '');
-    t.match(late.stderr, /KVD_CONDITION_FALSE: lock 'm' was not free within 3000 ms: tester has it/);
+    t.match(late.stderr, /KVD_CONDITION_FALSE: lock 'm' was not acquired within 3000 ms: held by tester/);
     const next = start(t, ['lock', 'm', '--', 'sh', '-c', 'echo "$KVD_LOCK_NAME $KVD_LOCK_TOKEN"; exit 3']);
     await cluster.waitFor(
       'the next in the queue',

@@ -274,7 +274,7 @@ t.test('kvctl on one replica', async (t) => {
     t.equal((await kvctl(['get', 'x'])).stdout, '3\n');
     const early = await check(t, ['run', '-', '-o', 'json'], 1, /"failed":1/, 'EXPECT 2\n');
     t.match(jsonLines(early)[0], { line: 1, op: 'EXPECT', value: '2', ok: false });
-    const why = 'line 1: there was no GET before it';
+    const why = 'line 1: there was no preceding GET';
     t.same(JSON.parse(early.stderr), { code: 'KVD_CONDITION_FALSE', message: why });
     const syntax = await check(t, ['run', '-'], 2, /^$/, 'PUT x 4\nGET "x\n');
     t.match(syntax.stderr, /stdin: line 2: /);
@@ -436,7 +436,7 @@ t.test('status lists every replica, including unreachable ones', async (t) => {
   t.equal((await kvctl(['status'])).code, 3);
   const put = await kvctl(['put', 'a', '1', '--timeout', '500']);
   t.equal(put.code, 3, 'no replica runs, so nothing was done');
-  t.match(put.stderr, /no endpoint answered/);
+  t.match(put.stderr, /no endpoint responded/);
 });
 
 t.test('two kvctl processes run the shared script concurrently', async (t) => {

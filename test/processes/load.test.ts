@@ -37,7 +37,7 @@ t.test('loading a dump that was taken while a lock was held leaves the lock free
   t.match(said, /loaded 1 entries/);
   t.match(
     said,
-    /left out, because only the owner of a lock or an election can use them: 2 keys \(kvd\/lock\/nightly\//,
+    /skipped, because only the owner of a lock or an election can use them: 2 keys \(kvd\/lock\/nightly\//,
   );
   t.equal(await run(t, 0, ['lock', 'nightly', '--try', '--', 'echo', 'free']), 'free\n');
   t.equal(await run(t, 0, ['elect', 'boss', 'db2', '--timeout', '5000', '--', 'echo', 'led']), 'led\n');
@@ -54,7 +54,7 @@ t.test('load skips keys that had a lease, unless --lease gives them a new one', 
     { key: 'service/a', value: 'up', lease },
     { key: 'service/b', value: 'always' },
   ]);
-  t.match(dump.stderr, /with a lease: 1, .*kvctl load leaves them out/);
+  t.match(dump.stderr, /with a lease: 1, .*kvctl load skips them/);
   const scan = (await kvctl(['scan', 'service/', '-o', 'json'])).stdout;
   await kvctl(['lease', 'revoke', lease]);
   for (const lines of [dump.stdout, scan]) {
@@ -78,7 +78,7 @@ t.test('a failed load reports what was stored, why it stopped, and how to resume
     /bad\.jsonl: line 3: "value" is a number, not text: put it in quotes; .*\. 2 entries are stored/,
   );
   t.equal((await kvctl(['scan', 'v/'])).stdout, 'v/a\t1\nv/b\t2\n');
-  const [, goOn = ''] = /go on with: kvctl (load .*)\n/.exec(said) ?? [];
+  const [, goOn = ''] = /resume with: kvctl (load .*)\n/.exec(said) ?? [];
   writeFileSync(bad, line('v/a', 'x') + line('v/b', 'x') + line('v/c', '3') + line('v/d', '4'));
   await run(t, 0, goOn.split(' '));
   t.equal((await kvctl(['scan', 'v/'])).stdout, 'v/a\t1\nv/b\t2\nv/c\t3\nv/d\t4\n');
@@ -119,11 +119,14 @@ t.test('get --raw prints exactly the bytes of the value', async (t) => {
 
 t.test('--under loads settings below a prefix, and the resume command includes it', async (t) => {
   const said = await run(t, 0, ['load', file('app.yml', 'db:\n  port: 05432\n'), '--under', 'team']);
-  t.match(said, /read as yaml\n.*line 2: paths are folders: db > port became the key db\/port/);
+  t.match(
+    said,
+    /read as yaml\n.*line 2: nested names are joined with slashes: db > port became the key db\/port/,
+  );
   await run(t, 0, ['load', file('app.toml', '[db]\nv = 1.10\n'), '--under', 'team/']);
   t.equal(await run(t, 0, ['scan', 'team/']), 'team/db/port\t05432\nteam/db/v\t1.10\n');
   const stopped = await run(t, 4, ['load', '-', '--under', 'u'], '{"key":"a","value":"1"}\nno\n');
-  t.match(stopped, /go on with: kvctl load - --under u --from-line 2/);
+  t.match(stopped, /resume with: kvctl load - --under u --from-line 2/);
   await run(t, 2, ['load', '-', '--under', ''], 'a=1');
 });
 

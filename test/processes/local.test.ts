@@ -91,11 +91,11 @@ t.test('POST /v1/local injects and heals faults in a cluster that kvctl started'
     runProgram(kvctlBin, ['-e', `127.0.0.1:${port}`, 'explain', ...words]);
   const held = await explain('held');
   t.match(held.stdout, new RegExp(`^put held by ada, operation .*, in slot \\d+ of the log`), held.stderr);
-  t.match(held.stdout, new RegExp(`came to replica ${leader}, the leader\\n`));
-  t.notMatch(held.stdout, new RegExp(`on the disk of replica ${follower}`), 'what it says is what happens');
+  t.match(held.stdout, new RegExp(`arrived at replica ${leader}, the leader\\n`));
+  t.notMatch(held.stdout, new RegExp(`replica ${follower} wrote it to disk`), 'what it says is what happens');
   await act({ do: 'slow-disk', replica: follower, ms: 0 });
   await until(t, 'it gets there when the disk does', async () =>
-    new RegExp(`on the disk of replica ${follower}`).test((await explain('held')).stdout),
+    new RegExp(`replica ${follower} wrote it to disk`).test((await explain('held')).stdout),
   );
 
   const refused: readonly [Json, RegExp][] = [
@@ -158,7 +158,7 @@ t.test('a drill started through POST /v1/local streams its progress and its verd
   t.match(report, { drill: 'crash-leader', verdict, lost: 0, linearizable: true });
   t.match(verdict, /^(passed|failed)$/);
   const none = await ask(port, 'POST', '/v1/local', { drill: 'none' });
-  t.match(none.text, /"verdict":"failed","report":\{"reason":"there is no drill 'none'/);
+  t.match(none.text, /"verdict":"failed","report":\{"reason":"unknown drill 'none'/);
 });
 
 t.test('a replica that was started manually responds to /v1/local with 404', async (t) => {

@@ -98,7 +98,7 @@ t.test(
     rmSync(pidsFile, { force: true });
     const { code, stderr } = await kvctl('lock', 'left', '--', 'sh', leaves);
     t.equal(code, 7);
-    t.match(stderr, /its background processes are ended, too \(process \d+\)\n$/);
+    t.match(stderr, /terminating its background processes \(process \d+\)\n$/);
     const { stdout } = await kvctl('lock', 'left', '--', 'sh', listRunning);
     const [, daemon] = /^(\d+) runs\nmine\n$/.exec(stdout) ?? [];
     t.ok(daemon, stdout);

@@ -36,7 +36,7 @@ const PAGES: readonly Page[] = [
         await machines.type(`10.0.0.${id}`, command);
       }
     },
-    lists: [/survives the crash of 1, the loss of 1 disk\n$/],
+    lists: [/tolerates the crash of 1, the loss of 1 disk\n$/],
   },
   {
     title: '## A disk died',
@@ -59,10 +59,10 @@ const PAGES: readonly Page[] = [
     title: '## Grow and shrink',
     lists: [/5 .*waiting[^]*6 .*waiting/],
     shows: {
-      'bin/kvctl member add 6': /replica 6 is a voter\nsurvives the crash of 2, the loss of 2 disks/,
-      'bin/kvctl member plan remove 6': /after: survives the crash of 1, the loss of 1 disk/,
+      'bin/kvctl member add 6': /replica 6 is a voter\ntolerates the crash of 2, the loss of 2 disks/,
+      'bin/kvctl member plan remove 6': /after: tolerates the crash of 1, the loss of 1 disk/,
       'bin/kvctl member remove 5': /replica 5 is no longer a member/,
-      'bin/kvctl member move-leader 3': /replica 3 leads/,
+      'bin/kvctl member move-leader 3': /replica 3 is the leader/,
     },
     removed: ['10.0.0.5', '10.0.0.6'],
   },

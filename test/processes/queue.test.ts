@@ -223,7 +223,7 @@ t.test('kvctl queue', async (t) => {
     ...address,
   ]);
   t.match(failed, `"id":"a","data":${data.replace('\n', ' ')},`);
-  t.match(jsonLines({ stdout: failed }), [{ id: 'a', error: /sh ended with 1/ }]);
+  t.match(jsonLines({ stdout: failed }), [{ id: 'a', error: /sh exited with 1/ }]);
   t.match(await kvctl('retry', 'mails', 'a'), { code: 0 });
   t.match(
     (await runProgram(kvctlBin, ['get', 'kvd/queue/mails/job/a', ...address])).stdout,
@@ -354,7 +354,7 @@ t.test('standard job queue features', async (t) => {
     await queue.add({ to: 'ann' }, { id: 'order', keepMs: 60_000, backoffMs: 1 });
     t.same(await queue.result('order'), { number: 1 });
     await queue.add(1, { id: 'later', delayMs: 60_000 });
-    const late = { code: 'KVD_TIMEOUT', message: /'later' has not ended after 300 ms/ };
+    const late = { code: 'KVD_TIMEOUT', message: /'later' has not finished after 300 ms/ };
     await t.rejects(queue.result('later', { timeoutMs: 300 }), late);
     t.equal(await queue.cancel('later'), true);
     t.equal(charged, 1);

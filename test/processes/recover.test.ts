@@ -187,7 +187,7 @@ test('when two of five replicas lose their disks, nothing is lost, and the plan 
 
   const people = await runProgram(kvctlBin, ['recover', 'plan', ...directories]);
   t.equal(people.code, 0, people.stderr);
-  t.match(people.stdout, 'Nothing that was acknowledged can be lost.');
+  t.match(people.stdout, 'No acknowledged write can be lost.');
 });
 
 test('after a bit flip in the only remaining state, the intact keys are recovered and the lost keys are listed', async (t) => {
@@ -214,8 +214,11 @@ test('after a bit flip in the only remaining state, the intact keys are recovere
   const before = fingerprint(directory);
   const people = await runProgram(kvctlBin, ['recover', 'plan', directory]);
   t.equal(people.code, 1, people.stderr);
-  t.match(people.stdout, /^SALVAGED: no whole state is left\. .* \d+ of 500 keys are whole, and kept\.$/m);
-  t.match(people.stdout, /^LOST, as far as it is known by name: \d+ keys?: .*key-300/m);
+  t.match(
+    people.stdout,
+    /^SALVAGED: no intact state is left\. .* \d+ of 500 keys are intact and are kept\.$/m,
+  );
+  t.match(people.stdout, /^LOST, among the keys whose names are known: \d+ keys?: .*key-300/m);
   const recovered = new TestCluster(await freePorts(1), { replicas: 1 });
   t.teardown(() => recovered.close());
   const refused = await applyTo(recovered, [directory]);
@@ -299,7 +302,7 @@ test('the commands of docs/RECOVERY.md for a lost majority work as written', asy
   const [plan = '', apply = '', status = ''] = results;
   t.match(plan, /^1 [^]*MAY BE LOST[^]*Every acknowledged write up to revision 1 is kept/);
   t.match(apply, /^0 new cluster [0-9a-f]{32}: 1 keys, revision 1000000001/);
-  t.match(apply, 'give kvctl archive run a new folder');
+  t.match(apply, 'give kvctl archive run a new directory');
   t.match(status, /^0 [^]*leader/);
   const again = await cluster.connect();
   t.equal((await again.get('a'))?.text(), '1');

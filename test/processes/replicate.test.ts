@@ -205,7 +205,7 @@ t.test('states, results and rejected commands of a replicated object', async (t)
   const bad = { code: 'KVD_BAD_REQUEST' };
   const map = { add: new Map() as unknown as string };
   await t.rejects(a.do(map), { ...bad, outcome: 'not-done', message: 'command.add is not JSON: Map' });
-  const told = /^the command was done, but its answer.items is not JSON: Map$/;
+  const told = /^the command was applied, but its answer.items is not JSON: Map$/;
   for (const copy of [a, b])
     await t.rejects(copy.do({ as: 'map' }, { id: 'map' }), { ...bad, outcome: 'unknown', message: told });
   await a.do({ as: 'undefined' });

@@ -270,7 +270,7 @@ t.test("jobs terminate, and run only once, when their token's quota is exhausted
   t.same(runs, ['result', 'steps']);
   await worker.close();
 
-  const waits = warning(/worker of queue 'full' waits for quota/);
+  const waits = warning(/worker of queue 'full' is waiting for quota/);
   const late = queue.work(() => 'done');
   await waits;
   await queue.drop('steps');
@@ -324,7 +324,7 @@ t.test('a quota is enforced at every replica and entry point, and is shown next 
   for (const wrong of ['lots', '0', '1XB'])
     t.match(await kvctl(['token', 'update', 'team', '--max-bytes', wrong], admin), {
       code: 2,
-      stderr: /is no size/,
+      stderr: /expected a size/,
     });
 });
 

@@ -1,4 +1,4 @@
-// Mails that are sent by a worker. One address is wrong: its job fails, is corrected, and tried again.
+// A worker that sends emails. One address is missing: its job fails, and is retried once the address is stored.
 import { connect, op } from '@kvd/client';
 
 const kv = await connect({ endpoints: process.argv[2] ?? '127.0.0.1:15000' });
@@ -13,7 +13,7 @@ const changes = sent.changes();
 async function send(job) {
   const address = await kv.get(`address/${job.data.name}`);
   if (address === undefined) throw new Error(`${job.data.name} has no address`);
-  // A mail goes out here. The end of the job, and the note that it was sent, are one change.
+  // Send the email here. Completing the job and recording the delivery are one transaction.
   await job.finish(op.put(`sent/${job.id}`, address.value));
 }
 let worker;

@@ -12,7 +12,7 @@ const changes = config.changes();
 const setting = (name) => config.get(PREFIX + name)?.text() ?? 'not set';
 console.log(`colour: ${setting('colour')}`);
 
-// Somebody else changes it.
+// Another client changes it.
 const admin = await connect({ endpoints: process.argv[2] ?? '127.0.0.1:15000', principal: 'admin' });
 await admin.put(`${PREFIX}colour`, 'blue');
 await admin.close();
@@ -22,7 +22,7 @@ for await (const { key, entry } of changes) {
   break;
 }
 await kv.delete(`${PREFIX}colour`);
-// A mirror is behind by the time that a change takes to come. After sync() it is not.
+// A mirror lags by the delivery time of a change. sync() waits until it has caught up.
 await config.sync();
 console.log(`colour: ${setting('colour')}`);
 await kv.close();

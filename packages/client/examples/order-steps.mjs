@@ -1,4 +1,4 @@
-// An order in five steps. Its worker is killed in each of them, and the next one goes on from there.
+// An order in five durable steps. Its worker is killed in each step, and the next worker resumes from there.
 import { fork } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
@@ -11,7 +11,7 @@ const orders = kv.queue('orders-in-steps');
 
 if (role === 'worker') orders.work(fulfil, { ttlMs: 1_000 });
 else {
-  // An attempt whose worker dies counts.
+  // An attempt whose worker dies counts toward the limit.
   const { id } = await orders.add({ item: 'lamp' }, { attempts: 100 });
   const start = (...args) => fork(fileURLToPath(import.meta.url), [endpoints, 'worker', ...args]);
   for (const step of STEPS) {
@@ -30,7 +30,7 @@ async function fulfil(job) {
   return receipts;
 }
 
-/** Stands for another system. A step may run again, so that system does the same `key` only once. */
+/** Simulates an external service. A step may run again, so the service uses `key` as an idempotency key. */
 async function callService(step, key) {
   await kv.put(`services/${key}`, 'done');
   if (step === diesIn) process.kill(process.pid, 'SIGKILL');

@@ -1,5 +1,5 @@
 // A shop that loses no order and bills none twice, whichever of its copies dies, and whenever. Three copies of this
-// program are one cluster, because each has a replica inside. Start them in three terminals; the first time, the shop
+// program are one cluster, because each embeds a replica. Start them in three terminals; the first time, the shop
 // opens when all three are there:
 //     node packages/client/examples/shop.mjs 1
 //     node packages/client/examples/shop.mjs 2
@@ -20,8 +20,8 @@ const kv = await replica.connect({ principal: `shop ${copy}` });
 async function takeOrder(number, { customer, cents }) {
   const key = `order/${number}`;
   const order = JSON.stringify({ customer, cents });
-  // The order and the bill change together or not at all. An order that is there already came before, and the
-  // customer did not get the answer.
+  // The order and the bill change together or not at all. If the order already exists, this is a retry: the
+  // customer did not get the response.
   const { succeeded, results } = await kv
     .txn()
     .if(compare.absent(key))
@@ -43,7 +43,7 @@ const server = createServer((request, response) => {
   answering.then(
     (said) => response.end(`${said}\n`),
     (error) => {
-      // 503: try again. It may have been done or not, and either is fine.
+      // 503: retry. The order may or may not have been stored; a retry is safe in both cases.
       const isWrong = error instanceof SyntaxError || error.code === 'KVD_BAD_REQUEST';
       response.writeHead(isWrong ? 400 : 503).end(`${error.message}\n`);
     },

@@ -39,7 +39,7 @@ def handle(data):
 
 
 while True:
-    # Others get the job after ttl_ms. Work that takes longer posts ID/keep-alive?claim=… now and then.
+    # The job is reassigned after ttl_ms. For longer work, post ID/keep-alive?claim=… periodically.
     job = post("take?wait_ms=20000&ttl_ms=30000")
     if job is None:
         continue

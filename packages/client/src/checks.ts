@@ -55,7 +55,7 @@ function checkToken(token: unknown): () => string {
   const read = (): string => {
     const text = get();
     if (typeof text === 'string' && /^[\x21-\x7e]*$/.test(text)) return text;
-    throw bad('token: must be text without spaces, or a function that returns it');
+    throw bad('token: expected a string without spaces, or a function that returns it');
   };
   if (typeof token !== 'function') read();
   return read;
@@ -91,7 +91,7 @@ export function toSettings(options: ConnectOptions): Settings {
  */
 export function parseEndpoints(endpoints: string | readonly string[]): string[] {
   const given = typeof endpoints === 'string' ? endpoints.split(',') : endpoints;
-  if (!Array.isArray(given) || given.length === 0) throw bad('endpoints: give at least one HOST:PORT');
+  if (!Array.isArray(given) || given.length === 0) throw bad('endpoints: expected at least one HOST:PORT');
   return [...new Set(given.map(parseEndpoint))];
 }
 
@@ -116,7 +116,8 @@ export function tlsFor({ endpoints, tls }: Pick<ConnectOptions, 'endpoints' | 't
   );
   if (tls === undefined && !given.some((endpoint) => /^https:/i.test(endpoint))) return null;
   const plain = given.find((endpoint) => /^http:/i.test(endpoint));
-  if (plain !== undefined) throw bad(`endpoints: '${plain}' is without TLS, and the client uses TLS`);
+  if (plain !== undefined)
+    throw bad(`endpoints: '${plain}' is a plaintext endpoint, but the client uses TLS`);
   const options = checkObject('tls', tls ?? {});
   checkFields('tls: there is no option', options, ['ca', 'cert', 'key', 'serverName']);
   try {
@@ -138,14 +139,14 @@ export function checkConsistency(consistency: Consistency): Consistency {
 
 export function checkLimit(limit: number): number {
   if (Number.isSafeInteger(limit) && limit >= 0) return limit;
-  throw bad(`limit: ${limit} is not a whole number, 0 or more`);
+  throw bad(`limit: ${limit} is not a non-negative integer`);
 }
 
 /** Returns 0 for undefined. */
 export function checkRevision(name: string, revision: number | undefined): number {
   if (revision === undefined) return 0;
   if (Number.isSafeInteger(revision) && revision >= 0) return revision;
-  throw bad(`${name}: ${revision} is not a revision, a whole number from 0`);
+  throw bad(`${name}: ${revision} is not a valid revision: expected a non-negative integer`);
 }
 
 /** The author and the reason to record with a mutation; null if the options name neither. */
@@ -165,13 +166,13 @@ export function sharedOf({ timeoutMs, signal, principal, reason }: MutationOptio
 /** Rejects values that are not objects, which callers in plain JavaScript may pass. */
 export function checkObject<T extends object>(name: string, given: T): T {
   if (typeof given === 'object' && given !== null) return given;
-  throw bad(`${name}: an object is expected, not ${given === null ? 'null' : typeof given}`);
+  throw bad(`${name}: expected an object, got ${given === null ? 'null' : typeof given}`);
 }
 
 /** Rejects any field that is not in `names`. The error message begins with `refusal`. */
 export function checkFields(refusal: string, given: object, names: readonly string[]): void {
   const unknown = Object.keys(given).find((name) => !names.includes(name));
-  if (unknown !== undefined) throw bad(`${refusal} '${unknown}'; there are ${names.join(', ')}`);
+  if (unknown !== undefined) throw bad(`${refusal} '${unknown}'; expected one of ${names.join(', ')}`);
 }
 
 export function checkFlag(name: string, flag: boolean = false): boolean {
@@ -181,13 +182,13 @@ export function checkFlag(name: string, flag: boolean = false): boolean {
 
 export function checkWhole(name: string, value: number): number {
   if (Number.isSafeInteger(value) && value >= 0) return value;
-  throw bad(`${name}: ${value} is not a whole number from 0`);
+  throw bad(`${name}: ${value} is not a non-negative integer`);
 }
 
 export function checkSignal(signal: AbortSignal | undefined): AbortSignal | undefined {
   // Not instanceof: test runners use a separate realm with its own AbortSignal.
   if (signal === undefined || typeof signal?.addEventListener === 'function') return signal;
-  throw bad('signal: an AbortSignal is expected');
+  throw bad('signal: expected an AbortSignal');
 }
 
 export function bad(message: string): KvdError {
@@ -196,11 +197,11 @@ export function bad(message: string): KvdError {
 
 function checkCount(name: string, count: number): number {
   if (Number.isSafeInteger(count) && count >= 1) return count;
-  throw bad(`${name}: ${count} is not a whole number, 1 or more`);
+  throw bad(`${name}: ${count} is not a positive integer`);
 }
 
 function checkText(name: string, text: string, bytesMax: number): string {
   const bytes = typeof text === 'string' ? Buffer.byteLength(text) : Number.NaN;
   if (bytes <= bytesMax) return text;
-  throw bad(`${name}: not a text of at most ${bytesMax} bytes`);
+  throw bad(`${name}: expected a string of at most ${bytesMax} bytes`);
 }

@@ -386,7 +386,7 @@ export class KvdClient {
   /** Sets how much history the cluster keeps. */
   async setRetention(retention: Retention, options?: MutationOptions): Promise<void> {
     const { keepRevisions, keepMs } = checkObject('retention', retention);
-    checkFields('a retention has no bound', retention, ['keepRevisions', 'keepMs']);
+    checkFields('setRetention has no option', retention, ['keepRevisions', 'keepMs']);
     checkWhole('keepRevisions', keepRevisions);
     checkWhole('keepMs', keepMs);
     await this.caller.mutate({ type: 'set-retention', keepRevisions, keepMs }, asDone, options);

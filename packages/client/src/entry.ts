@@ -23,7 +23,7 @@ export function parseValue<T>(value: Uint8Array, where: string): T {
   try {
     return JSON.parse(utf8(value)) as T;
   } catch (cause) {
-    throw new SyntaxError(`the value of ${where} is no JSON: ${reasonOf(cause)}`, { cause });
+    throw new SyntaxError(`the value of ${where} is not valid JSON: ${reasonOf(cause)}`, { cause });
   }
 }
 

@@ -96,7 +96,8 @@ export class Lease {
     try {
       await this.leases.keepAlive(this.id, options);
     } catch (error) {
-      if (error instanceof KvdError && error.code === 'KVD_LEASE_NOT_FOUND') this.lose('it is over');
+      if (error instanceof KvdError && error.code === 'KVD_LEASE_NOT_FOUND')
+        this.lose('it has expired or was revoked');
       throw error;
     }
     this.heldUntilMs = Math.max(this.heldUntilMs, sentMs + this.ttlMs);
@@ -225,8 +226,8 @@ export class Leases {
   /** Grants a new lease. Pass its `id` in the options of a put to attach the key. */
   async grant(given: GrantOptions): Promise<Lease> {
     const { ttlMs, keepAlive = false, id: chosen, leftMs, ...options } = checkObject('grant', given);
-    if (!Number.isSafeInteger(ttlMs)) throw bad(`ttlMs: ${ttlMs} is not a whole number of ms`);
-    if (leftMs !== undefined && chosen === undefined) throw bad('leftMs: goes with an id');
+    if (!Number.isSafeInteger(ttlMs)) throw bad(`ttlMs: ${ttlMs} is not an integer number of ms`);
+    if (leftMs !== undefined && chosen === undefined) throw bad('leftMs: can only be used with an id');
     const terms = {
       ttlMs,
       ...(chosen !== undefined && { id: BigInt(typeof chosen === 'bigint' ? chosen : checkLease(chosen)) }),

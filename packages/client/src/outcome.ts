@@ -59,7 +59,7 @@ export async function queryOutcome(
     return caller.repeat({ type: 'keyed-outcome', idempotencyKey }, asOutcome, options);
   }
   const id = parseOperationId(operation);
-  if (id === null) throw bad(`'${operation}' is not the id of an operation, SESSION.SEQUENCE`);
+  if (id === null) throw bad(`'${operation}' is not a valid operation id: expected SESSION.SEQUENCE`);
   const outcome = await caller.repeat({ type: 'outcome', ...id }, asOutcome, options);
   caller.dispatcher.resolved(id.session, id.sequence);
   return outcome;
@@ -83,6 +83,6 @@ function toApplied(result: CommandResult): AppliedResult {
     case 'applied':
       return { type: 'done' };
     default:
-      throw new KvdError('KVD_INTERNAL', `an operation with a result of type '${result.type}'`, 'not-done');
+      throw new KvdError('KVD_INTERNAL', `unexpected operation result of type '${result.type}'`, 'not-done');
   }
 }

@@ -111,7 +111,10 @@ export class Reads {
   ): Promise<{ revision: number; madeMs: number }> {
     const atMs = Math.floor(Number(time));
     if (!Number.isSafeInteger(atMs) || atMs < 0)
-      throw new KvdError('KVD_BAD_REQUEST', `${String(time)} is no time: give a Date, or ms since 1970`);
+      throw new KvdError(
+        'KVD_BAD_REQUEST',
+        `invalid time ${String(time)}: expected a Date, or ms since 1970`,
+      );
     const consistency = this.caller.consistency(options);
     const task = { type: 'revision-at', consistency, atMs, nowMs: Date.now() } as const;
     const interpret = (response: Response) => {
@@ -131,7 +134,7 @@ export class Reads {
     if (options.limit !== undefined || entries.length <= LIST_MAX) return entries;
     throw new KvdError(
       'KVD_TOO_LARGE',
-      `the range has more than ${LIST_MAX} keys: give list() a limit, or take scan()`,
+      `the range has more than ${LIST_MAX} keys: pass a limit to list(), or use scan()`,
     );
   }
 

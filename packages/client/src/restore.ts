@@ -80,7 +80,7 @@ export async function restoreWith(
       ? checkRevision('revision', options.revision)
       : (await kv.revisionAt(at, shared)).revision;
   // A read interprets revision 0 as the current revision.
-  if (wanted === 0 && past === undefined) throw bad('nothing had been stored yet then');
+  if (wanted === 0 && past === undefined) throw bad('nothing had been stored yet at that point');
   const since = ifUnchangedSince ?? (await kv.revision(shared));
 
   async function* read(revision: number): AsyncGenerator<WireEntry> {
@@ -119,7 +119,7 @@ export async function restoreWith(
           await refuseChanged();
           throw new KvdError(
             'KVD_CONDITION_FALSE',
-            'one of the keys was changed meanwhile, so nothing was done',
+            'one of the keys was changed concurrently, so nothing was done',
           );
         }
         ({ revision } = result);

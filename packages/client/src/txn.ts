@@ -40,7 +40,7 @@ export const compare = refusingOptions({
     if (seen === undefined) return compare.absent(key);
     // An entry may have been through JSON or structuredClone().
     if (!Number.isSafeInteger(seen?.modRevision) || typeof seen.key !== 'string')
-      throw bad('unchanged: what get() returned is expected, an entry or undefined');
+      throw bad('unchanged: expected the result of get(), an entry or undefined');
     const own = ArrayBuffer.isView(seen.keyBytes) ? seen.keyBytes : ownedBytes(seen.key);
     if (Buffer.compare(own, ownedBytes(key)) !== 0)
       throw bad(`unchanged: this is the entry of another key, '${seen.key}'`);
@@ -80,7 +80,7 @@ const COMPARISONS: readonly Comparison[] = ['=', '!=', '<', '>'];
 
 function checkComparison(comparison: Comparison): Comparison {
   if (COMPARISONS.includes(comparison)) return comparison;
-  throw bad(`'${String(comparison)}' is not a comparison; there are ${COMPARISONS.join(', ')}`);
+  throw bad(`'${String(comparison)}' is not a comparison; expected one of ${COMPARISONS.join(', ')}`);
 }
 
 export interface GetDone {
@@ -153,7 +153,7 @@ export class TxnBuilder<
   ): TxnBuilder<[...Then, ...More], Else> {
     // `await builder` would call then() with two functions.
     if (operations.some((operation) => typeof operation === 'function'))
-      throw bad('a transaction is begun by commit(), not by awaiting it');
+      throw bad('a transaction cannot be awaited directly: call commit()');
     return new TxnBuilder(this.run, this.compares, [...this.success, ...operations], this.failure);
   }
 

@@ -73,7 +73,7 @@ export class Writes {
     // A reason or timeout given in the same object as the bounds also applies.
     const options = { ...(range as DeleteRangeOptions), ...given };
     const { inParts, onPart = () => {} } = options;
-    if (typeof onPart !== 'function') throw bad('onPart: a function is expected');
+    if (typeof onPart !== 'function') throw bad('onPart: expected a function');
     const note = noteOf(options);
     const deleteAtOnce = (part: KeyRange): Promise<DeleteResult> =>
       this.caller.submit({ type: 'delete-range', ...part, note }, asDeleted, sharedOf(options));
@@ -86,7 +86,7 @@ export class Writes {
     const { revision, results } = await this.caller.trace('add', key, () => this.transact(parts, options));
     const [result] = results;
     if (result?.type !== 'added')
-      throw new KvdError('KVD_INTERNAL', 'the replica did not say what the sum is', 'unknown');
+      throw new KvdError('KVD_INTERNAL', 'the response does not include the sum', 'unknown');
     return { revision, value: result.value };
   }
 

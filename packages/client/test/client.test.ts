@@ -77,7 +77,7 @@ t.test(
     other.clusterId = 'd'.repeat(32);
     const [home = ''] = ours.endpoints;
     const [first = '', second = ''] = other.endpoints;
-    const refused = { code: 'KVD_WRONG_CLUSTER', message: /this is another cluster than at / };
+    const refused = { code: 'KVD_WRONG_CLUSTER', message: /belongs to a different cluster than / };
     t.match(
       await failure(connect({ endpoints: [home, first, second] })),
       refused,
@@ -148,7 +148,7 @@ t.test('TLS is used when requested, and then for all endpoints', async (t) => {
   const wrong: readonly (readonly [Parameters<typeof tlsFor>[0], string | RegExp])[] = [
     [
       { endpoints: 'https://h:1,http://h:2' },
-      "endpoints: 'http://h:2' is without TLS, and the client uses TLS",
+      "endpoints: 'http://h:2' is a plaintext endpoint, but the client uses TLS",
     ],
     [{ endpoints: 'h:1', tls: { ca: '/none' } }, 'tls.ca: cannot read /none: no such file or directory'],
     [{ endpoints: 'h:1', tls: { ca: file } }, `tls.ca: ${file} is not in PEM format`],
@@ -206,7 +206,7 @@ t.test('an invalid request is rejected before anything is sent', async (t) => {
   const misspelt = { endpoints: cluster.endpoints, timeout: 3 };
   t.match(await failure(connect(misspelt)), {
     code: 'KVD_BAD_REQUEST',
-    message: /no option 'timeout'; there are endpoints, timeoutMs, /,
+    message: /no option 'timeout'; expected one of endpoints, timeoutMs, /,
   });
   const unnamed = { endpoints: cluster.endpoints, name: 5 as unknown as string };
   t.equal((await failure(connect(unnamed))).code, 'KVD_BAD_REQUEST');
@@ -295,7 +295,7 @@ t.test('a put that was never sent has the outcome not-done', async (t) => {
   const { cluster, kv } = await setUp(t, 1);
   cluster.replica(1).misbehave = (request) => request.type === 'mutate';
   const silent = await failure(kv.put('a', '1', { timeoutMs: 300 }));
-  const never = 'never sent, given up after 300 ms: ';
+  const never = 'never sent, timed out after 300 ms: ';
   t.match(silent, { code: 'KVD_UNAVAILABLE', outcome: 'not-done' });
   t.equal(silent.message, `${never}no session could be opened: there is no leader, or it has no majority`);
   await kv.close();

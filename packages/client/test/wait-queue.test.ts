@@ -61,7 +61,7 @@ function isKept(
     else if (one !== undefined) {
       const queue = queueOf(keysOf(there), PREFIX);
       const at = queue.findIndex(({ key }) => key === one.key);
-      one.isInside ||= one.isOld ? mayEnterByOldRule(there, one) : blockerOf(queue, at) === 'nothing';
+      one.isInside ||= one.isOld ? mayEnterByOldRule(there, one) : blockerOf(queue, at).type === 'none';
     }
     const inside = there.filter(({ isInside }) => isInside);
     if (inside.some(({ room }) => inside.length > room)) return false;
@@ -97,11 +97,12 @@ t.test(
         const queue = all.map((room, i) => ({ key: String(i), createRevision: i + 1, room }));
         return queue.every((_, at) => {
           const obstacle = blockerOf(queue, at);
-          if (at < countAdmitted(queue)) return obstacle === 'nothing';
-          if (obstacle === 'nothing') return false;
-          if (obstacle === 'anybody') return true;
+          if (at < countAdmitted(queue)) return obstacle.type === 'none';
+          if (obstacle.type === 'none') return false;
+          if (obstacle.type === 'any-holder') return true;
           // The waiter cannot acquire while this blocker is present, even if all others ahead of it have left.
-          return countAdmitted([obstacle, queue[at] as QueuedContender]) === 1 && Number(obstacle.key) < at;
+          const pair = [queue[Number(obstacle.key)], queue[at]] as QueuedContender[];
+          return countAdmitted(pair) === 1 && Number(obstacle.key) < at;
         });
       }),
     );

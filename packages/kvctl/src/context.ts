@@ -77,7 +77,7 @@ export class Context {
     private readonly shell?: ShellSession,
     out = new Output(args.output),
   ) {
-    if (args.hex && args.base64) throw usage('--hex and --base64 exclude each other');
+    if (args.hex && args.base64) throw usage('--hex and --base64 are mutually exclusive');
     if (args.tokenFile !== undefined) takeTokenFrom(args.tokenFile);
     this.out = out;
     this.timeoutMs = args.timeout ?? DEFAULT_TIMEOUT_MS;
@@ -124,11 +124,13 @@ export class Context {
   get nobody(): string {
     const { endpoints } = this;
     const other =
-      this.args.endpoints === DEFAULT_ENDPOINT ? '; --endpoints names another one' : '; --dir says which';
+      this.args.endpoints === DEFAULT_ENDPOINT
+        ? '; use --endpoints to select another one'
+        : '; use --dir to select one';
     const help = endpoints.every((address) => LOOPBACK_ADDRESS.test(address))
       ? `: kvctl cluster up starts a cluster on this machine${other}`
       : '';
-    return `no kvd runs at ${endpoints.join(', ')}${help}`;
+    return `no kvd is running at ${endpoints.join(', ')}${help}`;
   }
 
   /**
@@ -242,7 +244,7 @@ function asFlag(message: string): string {
 /** Adds a hint to the error if nothing listens at the default address, or if a token is missing. */
 export function withHint(error: unknown, context: Context): unknown {
   if (error instanceof KvdError && error.message.includes('asks for a token'))
-    error.message = `${error.message}; kvctl shows the one in --token-file or KVCTL_TOKEN`;
+    error.message = `${error.message}; pass one with --token-file or KVCTL_TOKEN`;
   const isConnectionRefused = error instanceof Error && /ECONNREFUSED|connection refused/.test(error.message);
   if (isConnectionRefused && context.args.endpoints === DEFAULT_ENDPOINT)
     error.message = `${error.message}; ${context.nobody}`;

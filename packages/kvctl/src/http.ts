@@ -76,7 +76,7 @@ export async function httpCall(
         error.code === 'ECONNREFUSED',
       );
     throw new HttpError(
-      `did not answer within ${timedOut.signal.aborted ? timeoutMs : Math.round(performance.now() - startMs)} ms`,
+      `did not respond within ${timedOut.signal.aborted ? timeoutMs : Math.round(performance.now() - startMs)} ms`,
       false,
     );
   } finally {
@@ -119,7 +119,7 @@ function connectionErrorText(error: NodeJS.ErrnoException, address: string): str
     case 'ECONNREFUSED':
       return 'connection refused';
     case 'ECONNRESET':
-      return 'the connection broke off';
+      return 'connection reset';
     case 'ENOTFOUND':
     case 'EAI_AGAIN':
       return 'no such host';
@@ -131,7 +131,7 @@ function connectionErrorText(error: NodeJS.ErrnoException, address: string): str
 
 /** The error message for a response that cannot have come from kvd. */
 export function notKvd({ status }: { readonly status: number }): string {
-  return `this is not kvd: it answered HTTP ${status}${status === 200 ? ' with something else' : ''}`;
+  return `this is not kvd: it responded with HTTP ${status}${status === 200 ? ' and an unexpected body' : ''}`;
 }
 
 /** Parses a JSON object. @throws Error when it is something else */

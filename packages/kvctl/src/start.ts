@@ -61,7 +61,7 @@ class Foreground {
         if (!cluster.isDown) aliveMs = performance.now();
         await sleep(WATCH_MS, undefined, { signal: this.stopping.signal });
       }
-      if (!this.stopped) this.view.say('no replica runs any more');
+      if (!this.stopped) this.view.say('no replica is running any more');
     } catch (error) {
       if (!this.stopped) throw error;
     } finally {
@@ -79,7 +79,7 @@ class Foreground {
     const running = cluster.processes().filter((replica) => replica.state !== 'stopped');
     for (const { id, pid, state } of running) {
       this.out.note(
-        `replica ${id} runs already (pid ${pid}${state === 'paused' ? ', paused' : ''}); this start takes it over`,
+        `replica ${id} is already running (pid ${pid}${state === 'paused' ? ', paused' : ''}); adopting it`,
       );
       if (state === 'paused') cluster.signal(id, 'SIGCONT');
     }
@@ -138,7 +138,7 @@ class Foreground {
     this.view.say(
       `kvd cluster ready: ${plural(ids.length, 'replica')}, leader ${leader}, ${secrets === null ? 'http' : 'https'}://${address}`,
     );
-    if (secrets !== null) this.view.say(`kvctl gets in with ${secrets.kvctlFlags}`);
+    if (secrets !== null) this.view.say(`run kvctl with ${secrets.kvctlFlags}`);
   }
 
   /**
@@ -159,7 +159,7 @@ class Foreground {
     if (this.cluster.isDown) return;
     this.out.note('stopping the replicas');
     for (const id of await this.cluster.stopAll())
-      this.out.note(`replica ${id} did not stop when asked and was killed`);
+      this.out.note(`replica ${id} did not exit after SIGTERM and was killed`);
   }
 }
 
@@ -182,14 +182,20 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
       port: {
         type: 'number',
         requiresArg: true,
-        describe: 'give replica 1 this port; the others follow [15000]',
+        describe: 'port of replica 1; the others use the following ports [15000]',
       },
-      secure: { type: 'boolean', describe: 'use TLS and tokens, whose files are beside the data' },
-      etcd: { describe: 'serve the etcd API, on this port for replica 1; the others follow [2379]' },
+      secure: {
+        type: 'boolean',
+        describe: 'enable TLS and authentication; the secrets are stored next to the data',
+      },
+      etcd: {
+        describe:
+          'serve the etcd API, on this port for replica 1 and the following ports for the others [2379]',
+      },
       f: {
         type: 'string',
         describe:
-          'let acceptors fail at random until the cluster stops: each second with this probability [0.25]',
+          'inject random acceptor failures, with this probability per second, until the cluster stops [0.25]',
       },
       dir: {
         type: 'string',

@@ -56,8 +56,8 @@ test('a restore point is selected by timestamp; a gap is reported, and no revisi
   t.match(early, { code: 4, stderr: /does not cover 2001-01-01T.*: it covers 20.*\(revision \d+ to \d+\)/ });
 
   for (const [wrong, said] of [
-    [['--at', '2026-02-30'], /'2026-02-30' is no time/],
-    [['--scratch', '/does/not/exist'], /there is no folder/],
+    [['--at', '2026-02-30'], /expected a time .*, got '2026-02-30'/],
+    [['--scratch', '/does/not/exist'], /no such directory/],
   ] as const)
     t.match(await archiver.kvctl('restore', ...wrong, '--data', 'x', '--peers', '1=127.0.0.1:1'), {
       code: 2,

@@ -173,30 +173,30 @@ test('invalid names and numbers are rejected, and nothing is created', async (t)
     [['--hosts', '*.example.com'], /has a wildcard/],
     [['--hosts', 'a:15000'], /has a port/],
     [['--hosts', '[::1]:15000'], /has a port/],
-    [['--hosts', 'fe80::1%eth0'], /has a zone/],
-    [['--hosts', '0.0.0.0'], /is an address to listen on/],
-    [['--hosts', '0:0::0'], /is an address to listen on/],
-    [['--hosts', 'a,,b'], /'' is not the name/],
-    [['--hosts', '10.0.0'], /is not the name/],
-    [['--hosts', '300.1.1.1'], /is not the name/],
-    [['--hosts', '../a'], /is not the name/],
-    [['--hosts', 'ü/../../a'], /is not the name/],
-    [['--hosts', '-a'], /needs a value|is not the name/],
-    [['--hosts', 'a b'], /is not the name/],
-    [['--hosts', 'x'.repeat(64)], /is not the name/],
-    [['--hosts', 'https://a'], /is not the name/],
-    [['--hosts', 'a,b,A'], /'A' is there twice/],
-    [['--hosts', 'a', '--client', 'a'], /'a' is there twice/],
+    [['--hosts', 'fe80::1%eth0'], /has an IPv6 zone/],
+    [['--hosts', '0.0.0.0'], /is a wildcard listen address/],
+    [['--hosts', '0:0::0'], /is a wildcard listen address/],
+    [['--hosts', 'a,,b'], /'' is not a valid host name/],
+    [['--hosts', '10.0.0'], /is not a valid host name/],
+    [['--hosts', '300.1.1.1'], /is not a valid host name/],
+    [['--hosts', '../a'], /is not a valid host name/],
+    [['--hosts', 'ü/../../a'], /is not a valid host name/],
+    [['--hosts', '-a'], /needs a value|is not a valid host name/],
+    [['--hosts', 'a b'], /is not a valid host name/],
+    [['--hosts', 'x'.repeat(64)], /is not a valid host name/],
+    [['--hosts', 'https://a'], /is not a valid host name/],
+    [['--hosts', 'a,b,A'], /'A' is listed twice/],
+    [['--hosts', 'a', '--client', 'a'], /'a' is listed twice/],
     [['--hosts', 'ca'], /the files of the CA/],
     [['--client', 'CA'], /the files of the CA/],
     [['--client', '../ada'], /is not a name/],
     [['--client', '.ada'], /is not a name/],
     [['--client', 'ada lovelace'], /is not a name/],
     [['--client', 'x'.repeat(65)], /is not a name/],
-    [['--client', 'ada', '--also', 'b'], /--also does nothing here/],
+    [['--client', 'ada', '--also', 'b'], /--also has no effect/],
     [['--hosts', 'a', '--days', '0'], /--days: '0' is not/],
     [['--hosts', 'a', '--days', '366'], /--days: '366' is not/],
-    [[], /say for whom/],
+    [[], /specify --hosts/],
   ];
   for (const [words, message] of refusals)
     t.match(await cert('create', '--dir', dir, ...words), { exitCode: 2, text: message }, words.join(' '));
@@ -217,12 +217,12 @@ test('existing files are replaced only with --overwrite, and the CA never is', a
     );
   t.match(await cert('create', '--dir', dir, '--hosts', 'a'), {
     exitCode: 4,
-    text: /there already: .*a\.pem/,
+    text: /already present: .*a\.pem/,
   });
   t.strictSame(contents(), before);
   t.match(await cert('create', '--dir', dir, '--hosts', 'a,c'), {
     exitCode: 0,
-    text: /left as they are: .*a\.pem/,
+    text: /left unchanged: .*a\.pem/,
   });
   const { 'c.pem': made, 'c.key': key, ...others } = contents();
   t.ok(made && key, 'a second create adds a host');
@@ -272,7 +272,7 @@ test('renew keeps the names, keys and CA, and skips files that this CA did not i
   const { exitCode, text } = await cert('renew', '--dir', dir);
   t.equal(exitCode, 0, text);
   t.match(text, /ca\.pem: CA kvd CA \w+, until 20\d\d-/, 'says when the CA ends');
-  t.match(text, /not of this CA: .*notes\.pem[^]*not of this CA: .*x\.pem/);
+  t.match(text, /not issued by this CA: .*notes\.pem[^]*not issued by this CA: .*x\.pem/);
   t.strictSame(
     kept.map((file) => read(dir, file)),
     before,
@@ -342,12 +342,12 @@ test('an expired CA issues nothing until it is renewed', async (t) => {
   const dir = await makeOld(t.testdir({}), 3_651);
   t.match(await cert('create', '--dir', dir, '--hosts', 'b'), {
     exitCode: 4,
-    text: /has ended; kvctl cert renew/,
+    text: /has expired; kvctl cert renew/,
   });
   t.strictSame(fs.readdirSync(dir).sort(), ['a.key', 'a.pem', 'ca.key', 'ca.pem']);
   t.match(await cert('show', path.join(dir, 'a.pem')), {
     exitCode: 1,
-    text: /until .*, ended 3286 days ago/,
+    text: /expires .*, expired 3286 days ago/,
   });
   t.match(await cert('renew', '--dir', dir), { exitCode: 0 });
   t.match(await cert('show', path.join(dir, 'a.pem')), { exitCode: 0, text: /364 days left/ });
@@ -365,7 +365,7 @@ test('with an incomplete CA nothing is created, and the error says what is missi
   fs.copyFileSync(path.join(other, 'ca.key'), path.join(dir, 'ca.key'));
   await both(/ca\.key is not the key of .*ca\.pem/);
   fs.writeFileSync(path.join(dir, 'ca.key'), 'nonsense');
-  await both(/ca\.key holds no private key/);
+  await both(/ca\.key does not contain an unencrypted PEM private key/);
   fs.rmSync(path.join(dir, 'ca.key'));
   await both(/ca\.key is missing/);
   fs.copyFileSync(path.join(dir, 'a.pem'), path.join(dir, 'ca.pem'));
@@ -396,9 +396,9 @@ test('show prints the subject, issuer and expiry of a certificate', async (t) =>
   const file = (name: string) => path.join(dir, name);
   t.match(await cert('show', file('a.pem')), {
     exitCode: 0,
-    text: /^for {4}host a\nfrom {3}kvd CA \w{8}\nuntil {2}20\d\d-\d\d-\d\d \d\d:\d\d UTC, 364 days left\n$/,
+    text: /^subject {2}host a\nissuer {3}kvd CA \w{8}\nexpires {2}20\d\d-\d\d-\d\d \d\d:\d\d UTC, 364 days left\n$/,
   });
-  t.match(await cert('show', file('ada.pem')), { text: /^for {4}client ada\n/ });
+  t.match(await cert('show', file('ada.pem')), { text: /^subject {2}client ada\n/ });
   const json = JSON.parse((await cert('show', file('127.0.0.1.pem'), '-o', 'json')).text) as object;
   const { issuer, notAfter } = {
     issuer: parsed(dir, 'ca').subject.slice(3),
@@ -407,23 +407,26 @@ test('show prints the subject, issuer and expiry of a certificate', async (t) =>
   t.match(json, { kind: 'host', names: ['127.0.0.1'], issuer, daysLeft: 364, valid: true });
   t.ok(Math.abs(Date.parse((json as { notAfter: string }).notAfter) - Date.parse(notAfter)) < 60_000);
   fs.writeFileSync(file('all'), read(dir, 'a.pem') + read(dir, 'ca.pem'));
-  t.match(await cert('show', file('all')), { exitCode: 0, text: /^for {4}host a\n[^]*\n\nfor {4}CA kvd CA/ });
+  t.match(await cert('show', file('all')), {
+    exitCode: 0,
+    text: /^subject {2}host a\n[^]*\n\nsubject {2}CA kvd CA/,
+  });
   fs.writeFileSync(file('der'), parsed(dir, 'a').raw);
-  t.match(await cert('show', file('der')), { exitCode: 0, text: /^for {4}host a\n/ });
-  t.match(await cert('show', file('a.key')), { exitCode: 4, text: /holds a key, and no certificate/ });
+  t.match(await cert('show', file('der')), { exitCode: 0, text: /^subject {2}host a\n/ });
+  t.match(await cert('show', file('a.key')), { exitCode: 4, text: /holds a key, but no certificate/ });
   t.match(await cert('show', path.join(root, 'package.json')), { exitCode: 4, text: /holds no certificate/ });
   t.match(await cert('show', file('none.pem')), { exitCode: 2, text: /cannot read/ });
   const { status, stdout } = spawnSync(path.join(root, 'bin/kvctl'), ['cert', 'show', '-'], {
     input: read(dir, 'a.pem'),
     encoding: 'utf8',
   });
-  t.match({ status, stdout }, { status: 0, stdout: /^for {4}host a\n/ });
+  t.match({ status, stdout }, { status: 0, stdout: /^subject {2}host a\n/ });
 });
 
 test('show fetches the certificate of a replica, even if the replica requires client certificates', async (t) => {
   const dir = await makeAll(t);
   const own = credentials(dir, '127.0.0.1');
-  const shown = { exitCode: 0, text: /^for {4}host 127\.0\.0\.1\n/ };
+  const shown = { exitCode: 0, text: /^subject {2}host 127\.0\.0\.1\n/ };
   const required = await startServer(t, own);
   t.match(await cert('show', `127.0.0.1:${required}`), shown);
   const older = await startServer(t, { ...own, maxVersion: 'TLSv1.2', requestCert: false });
@@ -432,7 +435,7 @@ test('show fetches the certificate of a replica, even if the replica requires cl
   const both = await startServer(t, { ...own, maxVersion: 'TLSv1.2' });
   t.match(await cert('show', `127.0.0.1:${both}`), { exitCode: 1, text: /it refused the connection/ });
   const port = await startServer(t, credentials(dir, 'a'));
-  t.match(await cert('show', `https://127.0.0.1:${port}/`), { exitCode: 0, text: /which it does not name/ });
+  t.match(await cert('show', `https://127.0.0.1:${port}/`), { exitCode: 0, text: /not valid for that host/ });
   const old = await makeOld(path.join(dir, 'old'), 400);
   const expired = await startServer(t, credentials(old, 'a'));
   t.match(await cert('show', `127.0.0.1:${expired}`, '-o', 'json'), { exitCode: 1, text: /"valid":false/ });
@@ -458,6 +461,6 @@ test('show explains why no certificate could be fetched from an address', async 
     text: /within 50 ms/,
   });
   const [free] = await freePorts(1);
-  t.match(await cert('show', `127.0.0.1:${free}`), { exitCode: 3, text: /nothing listens there/ });
-  t.match(await cert('show', '127.0.0.1:99999'), { exitCode: 2, text: /not HOST:PORT/ });
+  t.match(await cert('show', `127.0.0.1:${free}`), { exitCode: 3, text: /nothing is listening there/ });
+  t.match(await cert('show', '127.0.0.1:99999'), { exitCode: 2, text: /neither a file nor HOST:PORT/ });
 });

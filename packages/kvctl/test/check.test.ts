@@ -81,7 +81,8 @@ test('a malformed file: exit 4 with the line; bad usage: exit 2', (t) => {
   t.match(check(['-'], `${PUT}\nnonsense\n`), {
     status: 4,
     stdout: '',
-    stderr: /HISTORY_MALFORMED: stdin: line 3: not JSON, one operation a line: column 1: 'nonsense' where/,
+    stderr:
+      /HISTORY_MALFORMED: stdin: line 3: not JSON with one operation per line: column 1: 'nonsense' where/,
   });
   const raw = Buffer.from(PUT.replace('"k"', '"k?"'));
   raw[raw.indexOf('?')] = 0xff;

@@ -150,11 +150,11 @@ t.test('the live view reports replica exits and leader changes', async (t) => {
     reports: [report(2, 'leader')],
   };
   t.same(changes(before, after), [
-    'replica 1 ended; start it with: kvctl cluster restart 1',
+    'replica 1 exited; start it with: kvctl cluster restart 1',
     'leader is replica 2',
   ]);
   t.same(changes(after, { processes: [replica(1, 'running', 13), replica(2, 'paused', 12)], reports: [] }), [
-    'replica 1 runs (pid 13)',
+    'replica 1 is running (pid 13)',
     'replica 2 is paused',
     'no leader',
   ]);
@@ -237,8 +237,11 @@ t.test('the notes report a full disk as soon as the reserve is in use', async (t
   const all = [leader, low, full];
   const notes = new Map([[3, { note: 'cannot vote: its log takes no writes', lag: 0 }]]);
   const table = statusTable(all, notes);
-  t.match(table, /│ 61 MiB of room left: it lives on its reserve +│/);
-  t.match(table, /│ not ready: its log failed, so it does not vote; 0 MiB of room left: its disk is full +│/);
+  t.match(table, /│ 61 MiB of disk space left: it is using its disk reserve +│/);
+  t.match(
+    table,
+    /│ not ready: its log failed, so it does not vote; 0 MiB of disk space left: its disk is full +│/,
+  );
   t.match(statusLine(low, all), { roomLeftBytes: 61.5 * 1024 ** 2 });
   t.notOk('roomLeftBytes' in statusLine(leader, all));
 });
@@ -284,7 +287,7 @@ t.test(
     const reports = await fetchReplicaReports([one, silent], 60_000, 300);
     t.match(reports, [
       { id: 1, reachable: true, status: { ready: false, reason: 'no leader is known' } },
-      { id: 2, address: silent, reachable: false, error: /^did not answer within \d+ ms$/ },
+      { id: 2, address: silent, reachable: false, error: /^did not respond within \d+ ms$/ },
     ]);
     t.same(asked.sort(), ['one /readyz', 'one /v1/status', 'silent /v1/status']);
   },
@@ -297,7 +300,7 @@ t.test('once a replica has responded, unresponsive ones get a shorter timeout', 
   for (const endpoints of [[one], [one, silent]]) {
     t.match(await fetchReplicaReports(endpoints, 60_000, 100), [
       { id: 1, reachable: true },
-      { id: 2, address: silent, reachable: false, error: /^did not answer within \d{3,4} ms$/ },
+      { id: 2, address: silent, reachable: false, error: /^did not respond within \d{3,4} ms$/ },
     ]);
   }
   const given = { endpoints: one, output: 'text', consistency: 'linearizable' } as const;

@@ -90,52 +90,48 @@ t.test('error messages quote the arguments as they were typed', async (t) => {
     [
       ['put', 'a', 'b', 'c'],
       2,
-      /^'c' is too much: kvctl put --help .* a value with blanks goes between quotes$/,
+      /^unexpected argument 'c': see kvctl put --help; quote a value that contains spaces$/,
     ],
     [['put', 'a'], 2, 'the value is missing: kvctl put KEY VALUE, where - reads it from stdin'],
-    [['put'], 2, '<key> is missing: kvctl put <key> <value>; kvctl put --help says more'],
+    [['put'], 2, '<key> is missing: kvctl put <key> <value>; see kvctl put --help'],
     [['get', '-o', 'json'], 2, /^<keys\.\.> is missing: kvctl get <keys\.\.>; /],
     [['cluster', 'slow-disk', '1'], 2, /^<ms> is missing: kvctl cluster slow-disk <replica> <ms>; /],
-    [
-      ['snapshot', 'check', 'x'],
-      2,
-      'there is no command snapshot check; did you mean kvctl snapshot status?',
-    ],
-    [['get', 'a', '-o', 'yaml'], 2, "output: 'yaml' is none of text, json"],
-    [['status', '--verbose'], 2, 'there is no option --verbose; kvctl status --help lists them'],
-    [['get', '--verbose'], 2, /lists them; a key .* after --: kvctl get -- --verbose$/],
-    [['put', 'a', '1', '--ttl', '5', '--keep-lease'], 2, /^--ttl makes a lease of its own/],
+    [['snapshot', 'check', 'x'], 2, 'unknown command snapshot check; did you mean kvctl snapshot status?'],
+    [['get', 'a', '-o', 'yaml'], 2, "output: 'yaml' is not one of text, json"],
+    [['status', '--verbose'], 2, 'unknown option --verbose; kvctl status --help lists them'],
+    [['get', '--verbose'], 2, /lists them; a key .* must follow --: kvctl get -- --verbose$/],
+    [['put', 'a', '1', '--ttl', '5', '--keep-lease'], 2, /^--ttl creates its own lease/],
     [['put', 'a', '1', '--ttl', '0'], 2, /^--ttl: '0' is not a number of seconds/],
-    [['completion', 'tcsh'], 2, "shell: 'tcsh' is none of bash, zsh, fish"],
+    [['completion', 'tcsh'], 2, "shell: 'tcsh' is not one of bash, zsh, fish"],
     [['a', 'get'], 2, 'the command comes first: kvctl get a'],
-    [['put', '--', '-a', '-b', '-c d'], 2, /^'-c d' is too much/],
-    [['put', 'k', '-v'], 2, /no option -v; .* after --: kvctl put k -- -v$/],
-    [['put', '--x=1', 'v'], 2, /no option --x=1; .* after --: kvctl put k -- --x=1$/],
+    [['put', '--', '-a', '-b', '-c d'], 2, /^unexpected argument '-c d'/],
+    [['put', 'k', '-v'], 2, /unknown option -v; .* must follow --: kvctl put k -- -v$/],
+    [['put', '--x=1', 'v'], 2, /unknown option --x=1; .* must follow --: kvctl put k -- --x=1$/],
     [['scan', '--from', '-v'], 2, '--from needs a value; one that begins with a dash is written --from=-…'],
     [['scan', '--limit', '-1'], 2, /^--limit: '-1' is not/],
-    [['put', 'k', '-h'], 2, /^nothing was done: .* after --: kvctl put k -- --help$/],
+    [['put', 'k', '-h'], 2, /^nothing was done: .* must follow --: kvctl put k -- --help$/],
     [['put', '--if-absent', 'k', '--help'], 2, /^nothing was done/],
     [['put', 'k', '--version'], 2, /^nothing was done/],
-    [['cluster', 'up', 'x'], 2, "'x' is too much: kvctl cluster up --help shows what cluster up takes"],
-    [['frob'], 2, 'there is no command frob; kvctl --help lists what there is'],
-    [['cluster', 'frob'], 2, 'there is no command cluster frob; kvctl cluster --help lists what there is'],
-    [['gte', 'a'], 2, 'there is no command gte; did you mean kvctl get?'],
-    [['set', 'a', '1'], 2, 'there is no command set; did you mean kvctl put?'],
-    [['cluster', 'strat'], 2, 'there is no command cluster strat; did you mean kvctl cluster up?'],
-    [['member', 'lst'], 2, 'there is no command member lst; did you mean kvctl member list?'],
-    [['scan', '--revison', '1'], 2, 'there is no option --revison; did you mean --revision?'],
+    [['cluster', 'up', 'x'], 2, "unexpected argument 'x': see kvctl cluster up --help"],
+    [['frob'], 2, 'unknown command frob; kvctl --help lists the commands'],
+    [['cluster', 'frob'], 2, 'unknown command cluster frob; kvctl cluster --help lists the commands'],
+    [['gte', 'a'], 2, 'unknown command gte; did you mean kvctl get?'],
+    [['set', 'a', '1'], 2, 'unknown command set; did you mean kvctl put?'],
+    [['cluster', 'strat'], 2, 'unknown command cluster strat; did you mean kvctl cluster up?'],
+    [['member', 'lst'], 2, 'unknown command member lst; did you mean kvctl member list?'],
+    [['scan', '--revison', '1'], 2, 'unknown option --revison; did you mean --revision?'],
     [
       ['lock', 'm', 'sh', '-c', 'echo 1'],
       2,
-      /^a program to run comes after --: kvctl .*lock m -- sh -c 'echo 1'$/,
+      /^the program to run must follow --: kvctl .*lock m -- sh -c 'echo 1'$/,
     ],
     [['lock', 'm', '--ttl', '5', 'date'], 2, /kvctl .*lock m --ttl 5 -- date$/],
     [['elect', 'e', 'me', 'ls', '-la'], 2, /kvctl .*elect e me -- ls -la$/],
-    [['watch', 'a', '-limit', '3'], 2, /^there is no option -limit; long options have two dashes/],
+    [['watch', 'a', '-limit', '3'], 2, /^unknown option -limit; long options have two dashes/],
     [['status', '-e', 'nowhere'], 2, "--endpoints: 'nowhere' is not HOST:PORT"],
-    [['get', 'k', '-e', 'https://h:1,http://h:2'], 2, /^--endpoints: 'http:.* without TLS/],
+    [['get', 'k', '-e', 'https://h:1,http://h:2'], 2, /^--endpoints: 'http:.* is a plaintext endpoint/],
     [['get', 'k', '--tls-ca', '/none'], 2, '--tls-ca: cannot read /none: no such file or directory'],
-    [['get', 'k', '-e', 'http://127.0.0.1:1/'], 3, /^no endpoint answered/],
+    [['get', 'k', '-e', 'http://127.0.0.1:1/'], 3, /^no endpoint responded/],
     [['chaos', 'set', '--fail-rate', '0.05'], 2, /needs --replica N/],
     [['chaos', 'set', '--replica', '1', '--interval-ms', '9'], 2, /^--interval-ms: '9' is not .* from 10 to/],
     [['chaos', 'campaign'], 2, /needs --replica N/],
@@ -163,13 +159,13 @@ t.test('if nothing is listening, commands report it without waiting for a replic
   ]) {
     const failure = await runCli(['-e', '127.0.0.1:1', ...words]).catch((error: unknown) => error);
     t.equal(exitCodeOf(failure), 3, words.join(' '));
-    t.match(failure, { message: /^no kvd runs at 127\.0\.0\.1:1: kvctl cluster up / });
+    t.match(failure, { message: /^no kvd is running at 127\.0\.0\.1:1: kvctl cluster up / });
   }
   const said = t.capture(process.stderr, 'write', () => true);
   t.equal(await runCli(['-e', '127.0.0.1:1', 'status']), 3);
   const texts = said().flatMap(({ args }) => args.map(String));
   said.restore();
-  t.match(texts, [/^kvctl: no kvd runs at 127\.0\.0\.1:1: kvctl cluster up /]);
+  t.match(texts, [/^kvctl: no kvd is running at 127\.0\.0\.1:1: kvctl cluster up /]);
 });
 
 t.test('valid arguments get as far as contacting the cluster', async (t) => {

@@ -29,15 +29,15 @@ t.test('a change is traced from its arrival to its current state on each replica
     timelineText(line, null),
     [
       'put a by ada (why\\x1b[2Jnot), operation 65536.7, revision 9, in slot 12 of the log.',
-      '03:04:05.000  it came to replica 1, the leader',
+      '03:04:05.000  it arrived at replica 1, the leader',
       '     +0.3 ms  replica 1 proposed it to all, at ballot 3.1',
       '     +0.3 ms  replica 1 accepted it',
       '     +1.0 ms  replica 2 accepted it',
-      '     +2.0 ms  it was on the disk of replica 1',
-      '     +3.0 ms  replica 1 knew that a majority has it: it is chosen',
+      '     +2.0 ms  replica 1 wrote it to disk',
+      '     +3.0 ms  replica 1 learned that a majority has it: it is chosen',
       '     +3.5 ms  replica 1 applied it',
-      'Replica 2 waits for its disk.',
-      'Replica 3 does not answer.',
+      'Replica 2 is waiting for its disk.',
+      'Replica 3 does not respond.',
     ].join('\n'),
   );
 });
@@ -49,16 +49,16 @@ t.test(
     const old = { ...line, slot: null, ballot: null, time, replicas: [] };
     t.match(
       timelineText(old, null),
-      /^put a by ada .*, revision 9, at 2026-01-02T03:04:05\.000Z\.\n.* is forgotten/,
+      /^put a by ada .*, revision 9, at 2026-01-02T03:04:05\.000Z\.\n.* is no longer available/,
     );
     const restarted = { ...line, time, replicas: [{ ...NOWHERE, id: 1 }] };
     t.match(
       timelineText(restarted, null),
-      /No replica remembers .* Replica 1 led, and took it up at 2026.*\nReplica 1 remembers nothing/,
+      /No replica has a timeline .* Replica 1 was the leader, and proposed it at 2026.*\nReplica 1 has no record/,
     );
     t.match(
       timelineText({ ...line, value: 'noop', commands: [], revision: null }, null),
-      /^Nothing: .*, in slot 12/,
+      /^A no-op: .*, in slot 12/,
     );
     const range = { kind: 'delete-range', from: 'a/', toBase64: '/w==' };
     t.match(

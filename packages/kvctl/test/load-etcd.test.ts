@@ -158,7 +158,10 @@ t.test('migration works over TLS with user authentication', async (t) => {
   env.KVCTL_FROM_PASSWORD = 'wrong';
   t.match(await load([...args, '--from-user', 'root']), { code: 4, stderr: /authentication failed/ });
   t.match(await load(args), { code: 4, stderr: /user name is empty/ });
-  t.match(await load(['--from', url]), { code: 3, stderr: /certificate.*: --from-ca/ });
+  t.match(await load(['--from', url]), {
+    code: 3,
+    stderr: /certificate.*: specify its CA file with --from-ca/,
+  });
   // The server does not request a client certificate, so any certificate will do here.
   const wrong = await load([...args, '--from-cert', ca, '--from-key', '/does/not/exist']);
   t.match(wrong, { code: 2, stderr: /--from-key: \/does\/not\/exist/ });
@@ -184,10 +187,7 @@ t.test('whatever cannot be migrated is reported', async (t) => {
   const grown = (text: string) => text.replace(Buffer.from('value 42').toString('base64'), large);
   const from = `http://${await serve(t, etcd({ change: grown }))}`;
   const { code, stderr, told } = await load(['--from', from, '--prefix', 'app/']);
-  t.match(
-    { code, stderr, told },
-    { code: 1, stderr: /left out, .*1 key \(app\/42\)/, told: { tooLarge: 1 } },
-  );
+  t.match({ code, stderr, told }, { code: 1, stderr: /skipped, .*1 key \(app\/42\)/, told: { tooLarge: 1 } });
 
   // The low 52 bits of the two IDs are the same.
   const twins = await serve(t, ({ url }, response) => {
@@ -200,13 +200,13 @@ t.test('whatever cannot be migrated is reported', async (t) => {
   const gone = await serve(t, (_, response) => response.writeHead(404).end('no such page'));
   t.match(await load(['--from', `http://${gone}`]), {
     code: 4,
-    stderr: /does not answer as etcd does: HTTP 404/,
+    stderr: /sent an invalid response: HTTP 404/,
   });
   const [unused] = await freePorts(1);
   t.match(await load(['--from', `http://127.0.0.1:${unused}`]), { code: 3, stderr: /ECONNREFUSED/ });
   t.match(await load(['--from', 'etcd:2379']), { code: 2 });
   t.match(await load(['--from', `http://${gone}`, '--format', 'csv']), {
     code: 2,
-    stderr: /--format goes with a file/,
+    stderr: /--format can only be used with a file/,
   });
 });

@@ -155,9 +155,9 @@ t.test('colliding keys and documents never merge into settings that the file doe
   ]);
   await loads(t, [
     ['a.yaml', 'a: {b: 1}\n---\n---\na: {c: [2, 3]}', { 'a/b': '1', 'a/c/0': '2', 'a/c/1': '3' }],
-    ['a.json', '{"a": {"x": 1}, "a": {"y": 2}}', { 'a/y': '2' }, /left out a: it is there twice/],
+    ['a.json', '{"a": {"x": 1}, "a": {"y": 2}}', { 'a/y': '2' }, /skipped a: it is a duplicate/],
     ['a.json', '{"a": 1}\n{"a": 2}', { a: '2' }],
-    ['a.toml', '[a]\n[b]\nc = -inf', { 'b/c': '-inf' }, /^1: left out a/m],
+    ['a.toml', '[a]\n[b]\nc = -inf', { 'b/c': '-inf' }, /^1: skipped a/m],
   ]);
   const { problem } = await read('a.yaml', 'a: [\nb: 1\n', { fromLine: 9 });
   t.match(problem, /not YAML/, '--from-line does not hide that the file cannot be read');

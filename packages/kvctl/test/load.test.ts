@@ -83,7 +83,7 @@ t.test('JSON that cannot be stored: the error has the line and the reason', asyn
     ['{"key":"a","value":1}', /^1: "value" is a number, not text: put it in quotes; --format json stores it/],
     ['[{"key":"a","value":null}]', /^1: "value" is null/],
     ['{"key":"a","host":"b"}', /^1: neither "value" .*; --format json reads it as settings/],
-    ['[{"key":"a","value":"1"},\n{"key":"b"}]', '2: neither "value" nor "valueBase64" is there'],
+    ['[{"key":"a","value":"1"},\n{"key":"b"}]', '2: neither "value" nor "valueBase64" is present'],
     ['["a"]', /^1: not an object with "key" and "value"; --format json/],
     ['{\n "a": "1",\n}', '2: not JSON: column 10: trailing comma before }'],
     ['{“a”: "1"}', '1: not JSON: column 2: “ is a typographic quote; JSON requires "'],
@@ -153,14 +153,14 @@ t.test('CSV and TSV tables are read as spreadsheets save them', async (t) => {
   await isSame(t, { csv: table(';') }, { format: 'csv' });
   await isSame(t, { tsv: table('\t') }, { format: 'tsv' });
   t.same(await read(`Settings of 2024;\n\n${table(';')}`), [
-    '1: left out the text above the header: Settings of 2024;',
+    '1: ignored the text above the header: Settings of 2024;',
     ...SAME,
   ]);
-  t.same(await read('key,value,note\na,1,old'), ['1: left out other columns: note', 'a=1']);
+  t.same(await read('key,value,note\na,1,old'), ['1: ignored other columns: note', 'a=1']);
   t.same(await read('key,value\na,"x, ""y""\nz"\nb,2'), ['a=x, "y"\nz', 'b=2']);
   t.same(
     await read('\r\nkey,value\r\na,"x\r\ny\nz\rw"\r\n"b\r\n", 2 \r\n,3\r\n'),
-    ['9: neither "key" nor "keyBase64" is there'],
+    ['9: neither "key" nor "keyBase64" is present'],
     'a cell may have lines, which count',
   );
   t.same(
@@ -178,7 +178,7 @@ t.test('CSV and TSV tables are read as spreadsheets save them', async (t) => {
   t.same(await read('key,value\n , \n  \na,1, ,\n'), ['a=1'], 'cells and rows of blanks are empty');
   t.same(
     await read('key, value\na, "1"\nb, 2\nc, 3'),
-    ["3: the blanks in ' 2' are stored, too: only beside quotes they mean nothing", 'a=1', 'b= 2', 'c= 3'],
+    ["3: the spaces in ' 2' are also stored: spaces are ignored only around quotes", 'a=1', 'b= 2', 'c= 3'],
     'blanks that may be there for the eye only are told',
   );
   t.same(
@@ -282,13 +282,13 @@ t.test(
 
 t.test('load reports how the input was mapped to keys', async (t) => {
   t.same(await read('{"a":{"b":1,"c":null},\n"l":["x",{"y":2}],"e":[],"header":{"revision":"t"}}'), [
-    '1: paths are folders: a > b became the key a/b',
+    '1: nested names are joined with slashes: a > b became the key a/b',
     'a/b=1',
-    '1: left out a/c: it is null or empty',
-    '2: items of lists are numbered: l > 0 became the key l/0',
+    '1: skipped a/c: it is null or empty',
+    '2: list items are numbered: l > 0 became the key l/0',
     'l/0=x',
     'l/1/y=2',
-    '2: left out e: it is null or empty',
+    '2: skipped e: it is null or empty',
     'header/revision=t',
   ]);
   t.same(await entries('[{"key":"a","value":1.10},{"key":"b","value":{"c": 1e3}}]'), [
@@ -316,9 +316,9 @@ t.test('load reports how the input was mapped to keys', async (t) => {
   t.same(await entries(toml, { format: 'toml' }), ['a/b=0xFF', 's/0/n=x\ty', 's/1/n/m/0=1_000']);
   t.same(await read('[remote "a"]\nc = #fff\nu = h://x;y#z ; why\nq = "a ; b"\nbare\nl =\n  a>=1\n  b'), [
     '1: read as ini',
-    '2: paths are folders: remote > a > c became the key remote/a/c',
+    '2: nested names are joined with slashes: remote > a > c became the key remote/a/c',
     'remote/a/c=#fff',
-    "3: left out the comment '; why'; in quotes it is part of the value",
+    "3: ignored the comment '; why'; in quotes it is part of the value",
     'remote/a/u=h://x;y#z',
     'remote/a/q=a ; b',
     '5: bare has no value, and is stored empty',
@@ -335,14 +335,14 @@ t.test('invalid or ambiguous input is rejected, with a suggestion of a format th
     ['[a]\nb = 007', /^2: not TOML: .*; --format ini would read it/, { file: 'x.toml' }],
     ['[a]\nb = c\nno such line', /^3: not \[section\], NAME = value/],
     ['foo\nbar\n', /--format etcd-text would read it/],
-    ['a/1\nline 1\nline 2\na/2\nx\n', /^3: .* several lines .* etcdctl get -w json/],
-    ['a/1\nl1\nl2\nl3\na/2\nx\n', /^5: .* several lines/, { format: 'etcd-text' }],
-    ['a/1\nl1\nl2\nl3\n', /^3: .* several lines .*; --format etcd-text would read it/],
+    ['a/1\nline 1\nline 2\na/2\nx\n', /^3: .* multi-line values .* etcdctl get -w json/],
+    ['a/1\nl1\nl2\nl3\na/2\nx\n', /^5: .* multi-line values/, { format: 'etcd-text' }],
+    ['a/1\nl1\nl2\nl3\n', /^3: .* multi-line values .*; --format etcd-text would read it/],
     ['a/1\n\na/2\n\n', /--keys-only/],
-    ['a/1:{\n  "b":1\n}\n', /^2: .* several lines .* consul kv export/],
-    ['a/1:x: 1\ny: 2\n', /^2: .* several lines/, { format: 'consul-text' }],
+    ['a/1:{\n  "b":1\n}\n', /^2: .* multi-line values .* consul kv export/],
+    ['a/1:x: 1\ny: 2\n', /^2: .* multi-line values/, { format: 'consul-text' }],
     ['a: 1\n\tb: 2', /not YAML/],
-    ['a: 1\na: 2', /^2: not YAML: a is there twice/],
+    ['a: 1\na: 2', /^2: not YAML: a is defined twice/],
     ['a: &a\n  b: *a', /levels/],
     ['words', /a value without a name/, { format: 'yaml' }],
     ['a: [\nb', /not YAML/, { fromLine: 5 }],

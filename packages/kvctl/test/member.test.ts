@@ -101,7 +101,7 @@ t.test('an add is complete when the replica votes and a quorum knows the new con
   });
   t.match(progressOf(change, with4({}, { inForce: false, done: false }), 1), {
     isDone: false,
-    stage: /slot 7 comes into force/,
+    stage: /slot 7 takes effect/,
   });
   t.match(progressOf(change, with4({}, { done: false }), 1), { isDone: false, stage: /known to a quorum/ });
   t.equal(progressOf(change, with4({}), 1).isDone, true);
@@ -136,15 +136,15 @@ t.test('other changes are complete when the membership matches the request', asy
 });
 
 t.test("the text describes the cluster's fault tolerance", async (t) => {
-  t.equal(toleranceText(tolerance), 'survives the crash of 1, the loss of 1 disk');
+  t.equal(toleranceText(tolerance), 'tolerates the crash of 1, the loss of 1 disk');
   t.equal(
     toleranceText({ ...tolerance, crashes: 2, lostDisks: 2, crashesNow: 1 }),
-    'survives the crash of 2, the loss of 2 disks; now: the crash of 1',
+    'tolerates the crash of 2, the loss of 2 disks; now: the crash of 1',
   );
   t.match(toleranceText({ ...tolerance, crashesNow: -1 }), /NO QUORUM/);
   t.equal(
     toleranceText({ ...tolerance, crashes: -4, lostDisks: -1, crashesNow: -4 }),
-    'survives the crash of 0, the loss of 0 disks; now: NO QUORUM can be reached',
+    'tolerates the crash of 0, the loss of 0 disks; now: NO QUORUM can be reached',
   );
 });
 
@@ -167,9 +167,9 @@ t.test('members and plans are shown as text', async (t) => {
   const steps = [{ what: 'replica 3 leaves', during: tolerance, after, ...refusal }];
   const plan = planText(report(three, { steps }));
   for (const wanted of [
-    /^now: survives the crash of 1/,
-    /1\. replica 3 leaves\n {3}meanwhile: survives the crash of 1/,
-    /after: survives the crash of 0, the loss of 0 disks; now: NO QUORUM/,
+    /^now: tolerates the crash of 1/,
+    /1\. replica 3 leaves\n {3}meanwhile: tolerates the crash of 1/,
+    /after: tolerates the crash of 0, the loss of 0 disks; now: NO QUORUM/,
     /note: replica 2 is away\n {3}REFUSED: it would lose the quorum \(--force/,
   ])
     t.match(plan, wanted);
@@ -182,7 +182,7 @@ t.test('an impossible step shows no resulting fault tolerance', async (t) => {
   t.equal(
     planText(report(three, { steps: [step] })),
     [
-      'now: survives the crash of 1, the loss of 1 disk',
+      'now: tolerates the crash of 1, the loss of 1 disk',
       '1. make the accept quorum 9',
       '   REFUSED: there would be 5 voters',
     ].join('\n'),
@@ -218,7 +218,7 @@ t.test('a replica times out before its client does, and reports the reason', asy
 t.test('an error names an address once', async (t) => {
   const address = await serve(t, () => undefined);
   await t.rejects(new MembersClient([address], 100).ask(), {
-    message: new RegExp(`^${address}: did not answer within \\d+ ms$`),
+    message: new RegExp(`^${address}: did not respond within \\d+ ms$`),
   });
   await t.rejects(new MembersClient(['127.0.0.1:1'], 100).ask(), {
     message: '127.0.0.1:1: connection refused',

@@ -428,7 +428,7 @@ t.test('every option of a command has an effect, here or in the test that its ro
       answers.push(`${steady(answer)} ${after}`);
     }
     t.not(answers[0], answers[1], `${all.join(' ')}: ${answers[1]?.slice(0, 200)}`);
-    t.notMatch(answers[1], /there is no option|is too much/);
+    t.notMatch(answers[1], /unknown option|unexpected argument/);
   }
 });
 
@@ -473,7 +473,7 @@ t.test(
           const needed = words.length > 0 ? words : [...command.split(' '), ...(NEEDED[command] ?? [])];
           const { exitCode, text } = await bed.run([...values[name], ...needed]);
           t.equal(exitCode, 2, shown);
-          t.match(text, `--${name} does nothing here: kvctl ${command}`);
+          t.match(text, `--${name} has no effect: kvctl ${command}`);
           continue;
         }
         if (words.length === 0) continue;

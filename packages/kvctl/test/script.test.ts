@@ -134,7 +134,7 @@ t.test('a word that cannot be an option is an operand', async (t) => {
   t.same(shield(['get', 'k', '-ojson', '-eh:1']), ['get', 'k', '-o', 'json', '-e', 'h:1']);
   for (const word of ['-hello', '-dash'])
     t.throws(() => shield(['put', word, 'v']), {
-      message: new RegExp(`no option ${word}; .* after --: kvctl put k -- ${word}$`),
+      message: new RegExp(`unknown option ${word}; .* must follow --: kvctl put k -- ${word}$`),
     });
 });
 
@@ -222,7 +222,7 @@ t.test('EXPECT reports the value it found; NONE means no value', async (t) => {
   t.equal(await found(undefined, 'EXPECT NONE'), '');
   t.equal(await found(undefined, `EXPECT "NONE"`), "expected 'NONE', found no value");
   t.same(json, { op: 'EXPECT', value: 'NONE', ok: false, found: null });
-  const spelt = "expected 'a\\\\nb', found 'a\\nb'; a line end is written $'\\n'";
+  const spelt = "expected 'a\\\\nb', found 'a\\nb'; a newline is written $'\\n'";
   t.equal(await found('a\nb', 'EXPECT "a\\nb"'), spelt);
 });
 
@@ -287,7 +287,7 @@ t.test('a value may span several lines, written with \\n or with literal newline
     ["PUT a 'tis\nPUT b 'x'", 1, /the quote ' in column 7 is not closed/],
     ['PUT a "x\n', 1, /the quote " in column 7 is not closed/],
     ["PUT a $'x\ny'", 1, /not closed/],
-    ["PUT a $'\\q'", 1, /\\q in column 9 is none of \\n/],
+    ["PUT a $'\\q'", 1, /\\q in column 9 is not one of \\n/],
     ['PUT a “x y”', 1, /^line 1: “ in column 7 is a typographic quote: write "/],
   ];
   for (const [script, line, message] of cases)

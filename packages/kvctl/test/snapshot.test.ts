@@ -50,7 +50,10 @@ test('a backup file is created atomically and is readable only by its owner', as
   const directory = t.testdir({});
   const file = path.join(directory, 'mine.backup');
   const good = await replica(t, whole);
-  t.match(await kvctl([await replica(t, breakingOff)], 'save', file), { exitCode: 3, message: /broke off/ });
+  t.match(await kvctl([await replica(t, breakingOff)], 'save', file), {
+    exitCode: 3,
+    message: /transfer interrupted/,
+  });
   t.same(readdirSync(directory), [], 'nothing is left of one that broke off');
   const altered = Buffer.from(backup);
   altered[400] = (altered[400] ?? 0) ^ 8;
@@ -112,7 +115,7 @@ test('when a replica fails, the download restarts from the next replica', async 
     response.statusCode = 404;
     response.end('not here');
   });
-  t.match(await kvctl([old], 'save', `${file}2`), { message: /not kvd: it answered HTTP 404/ });
+  t.match(await kvctl([old], 'save', `${file}2`), { message: /not kvd: it responded with HTTP 404/ });
 });
 
 test('an interrupted save leaves no file behind', async (t) => {

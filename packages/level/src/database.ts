@@ -69,7 +69,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
 
   constructor(options: KvdLevelOptions<K, V>) {
     if (typeof options !== 'object' || options === null || options.endpoints === undefined)
-      throw new TypeError('endpoints: give at least one HOST:PORT');
+      throw new TypeError('endpoints: expected at least one HOST:PORT');
     const { endpoints, prefix = '', ...others } = options;
     super(
       {
@@ -89,14 +89,14 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
     );
     this.#connectOptions = { name: 'kvd-level', ...Object.fromEntries(known), endpoints };
     if (typeof prefix !== 'string' && !isUint8Array(prefix))
-      throw new TypeError('prefix: a string or a Uint8Array');
+      throw new TypeError('prefix: expected a string or a Uint8Array');
     this.#space = new Keyspace(toBytes(prefix));
   }
 
   async _open(options: { createIfMissing: boolean; errorIfExists: boolean }): Promise<void> {
     if (!options.createIfMissing || options.errorIfExists) {
       const message =
-        'a database on a cluster is neither created nor missing: createIfMissing, errorIfExists';
+        'createIfMissing: false and errorIfExists are not supported: a database on a cluster always exists';
       throw new LevelError('LEVEL_NOT_SUPPORTED', message);
     }
     this.#remote = await Remote.connect(this.#connectOptions);

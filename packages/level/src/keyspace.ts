@@ -33,7 +33,7 @@ export class Keyspace {
   /** @throws TypeError The prefix leaves no room for a key */
   constructor(prefix: Uint8Array) {
     if (prefix.length >= KEY_BYTES_MAX)
-      throw new TypeError(`prefix: ${prefix.length} bytes, less than ${KEY_BYTES_MAX} allowed`);
+      throw new TypeError(`prefix: ${prefix.length} bytes is too long: expected less than ${KEY_BYTES_MAX}`);
     this.#prefix = Uint8Array.from(prefix);
     this.#whole = { from: this.#prefix, to: firstBeyond(this.#prefix) };
   }

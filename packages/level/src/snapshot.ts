@@ -29,6 +29,6 @@ export class KvdSnapshot extends Base {
   /** @throws LevelError LEVEL_NOT_SUPPORTED: the snapshot belongs to another database */
   static revisionOf(snapshot: unknown, database: unknown): Promise<number> {
     if (snapshot instanceof KvdSnapshot && snapshot.#database === database) return snapshot.#revision;
-    throw new LevelError('LEVEL_NOT_SUPPORTED', 'the snapshot is not one of this database');
+    throw new LevelError('LEVEL_NOT_SUPPORTED', 'the snapshot does not belong to this database');
   }
 }

@@ -54,7 +54,7 @@ t.test('the error of open() has the reason as its cause', async (t) => {
     code: 'LEVEL_DATABASE_NOT_OPEN',
     cause: {
       code: 'LEVEL_UNAVAILABLE',
-      message: /^no endpoint answered/,
+      message: /^no endpoint responded/,
       cause: { code: 'KVD_UNAVAILABLE' },
     },
   });

@@ -22,6 +22,13 @@ export interface ClusterOptions {
 
 type Status = Readonly<Record<string, unknown>>;
 
+/** The connections that replica `from` opens to replica `to` go through `proxy`. */
+interface ProxiedLink {
+  readonly from: number;
+  readonly to: number;
+  readonly proxy: PartitionProxy;
+}
+
 const HOST = '127.0.0.1';
 const REPLICAS_MAX = 9;
 const TIMEOUT_MS = 30_000;
@@ -54,14 +61,14 @@ export async function startCluster(options: ClusterOptions = {}): Promise<TestCl
 
 export class TestCluster {
   readonly #replicas: readonly Replica[];
-  /** The connections between replicas: `1-2` is the one from the first replica to the second. */
-  readonly #wires: ReadonlyMap<string, PartitionProxy>;
+  /** One proxy for each direction between each two replicas. */
+  readonly #wires: readonly ProxiedLink[];
   /** The data directory of each replica. If the test process is killed, each replica removes its own. */
   readonly #directories: readonly string[];
 
   private constructor(
     replicas: readonly Replica[],
-    wires: ReadonlyMap<string, PartitionProxy>,
+    wires: readonly ProxiedLink[],
     directories: readonly string[],
   ) {
     this.#replicas = replicas;
@@ -74,16 +81,16 @@ export class TestCluster {
     const ports = await freePorts(count);
     const directories = await Promise.all(ports.map(() => mkdtemp(path.join(tmpdir(), 'kvd-test-'))));
     const ids = ports.map((_, index) => index + 1);
-    const wires = new Map<string, PartitionProxy>();
+    const wires: ProxiedLink[] = [];
     for (const from of ids)
       for (const [index, port] of ports.entries())
-        if (index + 1 !== from) wires.set(`${from}-${index + 1}`, await PartitionProxy.to(port));
+        if (index + 1 !== from) wires.push({ from, to: index + 1, proxy: await PartitionProxy.to(port) });
     const peers = ports.map((port, index) => `${index + 1}=${HOST}:${port}`).join(',');
     const replicas = ports.map((port, index) => {
       const id = index + 1;
-      const dial = ids
-        .filter((other) => other !== id)
-        .map((other) => `${other}=${HOST}:${wires.get(`${id}-${other}`)?.port}`);
+      const dial = wires
+        .filter(({ from }) => from === id)
+        .map(({ to, proxy }) => `${to}=${HOST}:${proxy.port}`);
       const own = dial.length === 0 ? FAST : ['--dial', dial.join(',')];
       const data = directories[index] ?? '';
       return new Replica(id, port, ['--peers', peers, '--data', data, ...own, ...flags]);
@@ -171,23 +178,20 @@ export class TestCluster {
   partition(...ids: readonly number[]): void {
     checkNoOptions('partition', ids.at(-1));
     for (const id of ids) this.#replica(id);
-    for (const [name, wire] of this.#wires) {
-      const [from, to] = name.split('-').map((id) => ids.includes(Number(id)));
-      wire.isCut = from !== to;
-    }
+    for (const { from, to, proxy } of this.#wires) proxy.isCut = ids.includes(from) !== ids.includes(to);
   }
 
   /** Ends the partition. */
   heal(): void {
     checkNoOptions('heal', arguments[0]);
-    for (const wire of this.#wires.values()) wire.isCut = false;
+    for (const { proxy } of this.#wires) proxy.isCut = false;
   }
 
   /** Stops all replicas and removes their data. */
   async stop(): Promise<void> {
     checkNoOptions('stop', arguments[0]);
     await Promise.all(this.#replicas.map((replica) => replica.end('SIGKILL')));
-    await Promise.all([...this.#wires.values()].map((wire) => wire.close()));
+    await Promise.all(this.#wires.map(({ proxy }) => proxy.close()));
     for (const directory of this.#directories) await rm(directory, { recursive: true, force: true });
   }
 
@@ -207,7 +211,7 @@ export class TestCluster {
       const ended = this.#replicas.find(({ exitCode }) => exitCode !== null && exitCode !== 0);
       if (ended !== undefined || performance.now() > deadlineMs) {
         const logs = this.#replicas.map(({ id, log }) => `replica ${id}:\n${log}`).join('\n');
-        throw new Error(`waited in vain for ${what}\n${logs}`);
+        throw new Error(`gave up waiting for ${what}\n${logs}`);
       }
       await sleep(POLL_MS);
     }

@@ -1,5 +1,4 @@
 /** One kvd process of a test cluster. It exits with the test process, however that ends. */
-import { get } from 'node:http';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
@@ -39,7 +38,7 @@ export class Replica {
   }
 
   start(): void {
-    if (this.isRunning) throw new Error(`replica ${this.id} runs already`);
+    if (this.isRunning) throw new Error(`replica ${this.id} is already running`);
     const args = [PROGRAM, '--id', String(this.id), '--ephemeral', '--log-level', 'warn', ...this.flags];
     const child = spawn(process.execPath, args, { stdio: 'pipe' });
     this.#child = child;
@@ -58,7 +57,7 @@ export class Replica {
   }
 
   signal(name: 'SIGSTOP' | 'SIGCONT'): void {
-    if (!this.isRunning) throw new Error(`replica ${this.id} does not run`);
+    if (!this.isRunning) throw new Error(`replica ${this.id} is not running`);
     this.#child?.kill(name);
   }
 

@@ -59,7 +59,7 @@ export class Cluster {
     const limits = { everyMs: PROBE_MS, limitMs: START_LIMIT_MS };
     try {
       await waitFor(what, probe, limits);
-      if (hasEnded()) throw new Error(`${what}: it ended with ${child.exitCode ?? child.signalCode}`);
+      if (hasEnded()) throw new Error(`${what}: it exited with ${child.exitCode ?? child.signalCode}`);
     } catch (error) {
       throw new Error(`${error.message}; it said last: ${child.logTail()}`);
     }

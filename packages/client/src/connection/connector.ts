@@ -102,7 +102,7 @@ export class Connector implements SenderHost<Link> {
       if (wasStalled) link.hear(nowMs);
       else if (!link.checkLife(nowMs, () => this.nextRequestId())) {
         this.roster.avoid(link.address, nowMs, AVOID_MS * 2);
-        this.drop(link, new KvdError('KVD_UNAVAILABLE', `${link.address} does not answer`), true);
+        this.drop(link, new KvdError('KVD_UNAVAILABLE', `${link.address} does not respond`), true);
       } else if (link !== this.current && link.welcome !== null && link.outstanding.size === 0) {
         this.drop(link, new KvdError('KVD_CLOSED', 'replaced'), false);
       }

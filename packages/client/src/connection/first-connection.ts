@@ -66,17 +66,17 @@ function failureOf(
   if (!isRefused && !isLate && !(failsFast && haveAllFailed)) return null;
   const addresses = new Map<string, string[]>();
   for (const [address, error] of errors) {
-    const what = error?.message ?? 'no answer';
+    const what = error?.message ?? 'no response';
     const reason = what.startsWith(address) ? what.slice(address.length) : `: ${what}`;
     addresses.set(reason, [...(addresses.get(reason) ?? []), address]);
   }
   const details = [...addresses].map(([reason, those]) => `${those.join(', ')}${reason}`);
   const text = isRefused
     ? 'refused by every endpoint'
-    : `no endpoint answered${isLate ? ` within ${timeoutMs} ms` : ''}`;
+    : `no endpoint responded${isLate ? ` within ${timeoutMs} ms` : ''}`;
   const hint =
     !isRefused && !failsFast && haveAllFailed
-      ? '; they were tried again and again: failFast gives up at once'
+      ? '; they were retried until the timeout: set failFast to fail immediately'
       : '';
   const code = isRefused ? refusal : 'KVD_UNAVAILABLE';
   return new KvdError(code, `${text} (${details.join('; ')})${hint}`, 'not-done');

@@ -22,7 +22,7 @@ export async function connectByPipe(
 ): Promise<KvdClient> {
   const inapplicable = ['endpoints', 'tls'].find((name) => name in options);
   if (inapplicable !== undefined)
-    throw bad(`'${inapplicable}': this client uses the replica of its own program`);
+    throw bad(`'${inapplicable}': not allowed, because this client uses the embedded replica`);
   const openSocket: OpenSocket = (address, socketOptions, events) =>
     new ClientSocket(
       address,

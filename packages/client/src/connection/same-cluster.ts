@@ -28,7 +28,7 @@ export async function refuseOtherCluster({ current, options: given }: Connector)
   const answers = await Promise.all(asked.map((endpoint) => welcomeOf(endpoint, openSocket, options)));
   const others = asked.filter((_, i) => ![undefined, '', clusterId].includes(answers[i]?.clusterId));
   if (others.length === 0) return;
-  const message = `${others.join(', ')}: this is another cluster than at ${address}; give the endpoints of one`;
+  const message = `${others.join(', ')}: belongs to a different cluster than ${address}; specify the endpoints of only one cluster`;
   const isClaimed = answers.some(
     (theirs) =>
       theirs?.clusterId !== clusterId && theirs?.members.some((member) => member.address === address),

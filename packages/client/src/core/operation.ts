@@ -173,7 +173,7 @@ export class Operation {
     return withCause(
       new KvdError(
         code,
-        `an earlier attempt may have been carried out; the last one: ${error.message}`,
+        `an earlier attempt may have been applied; the last attempt failed with: ${error.message}`,
         'unknown',
       ),
       error,
@@ -190,19 +190,19 @@ export class Operation {
     const last = this.lastError;
     const after = `after ${this.timeoutMs} ms${last === null ? '' : ` (last: ${last.code} ${last.message})`}`;
     if (this.requestId === 0)
-      return new KvdError('KVD_UNAVAILABLE', `never sent, given up ${after}: ${whyNeverSent}`);
-    if (this.mayHaveHappened) return new KvdError('KVD_OUTCOME_UNKNOWN', `sent, but not answered ${after}`);
+      return new KvdError('KVD_UNAVAILABLE', `never sent, timed out ${after}: ${whyNeverSent}`);
+    if (this.mayHaveHappened) return new KvdError('KVD_OUTCOME_UNKNOWN', `sent, but no response ${after}`);
     if (last !== null && this.outstanding === 0) return last;
     if (this.isMutation || this.task.type === 'repeatable')
-      return new KvdError('KVD_UNAVAILABLE', `nothing was done, given up ${after}`);
-    return new KvdError('KVD_TIMEOUT', `not answered ${after}`);
+      return new KvdError('KVD_UNAVAILABLE', `nothing was done, timed out ${after}`);
+    return new KvdError('KVD_TIMEOUT', `no response ${after}`);
   }
 }
 
 /** The error for a response of a type that the request cannot have. */
 export function unexpected(response: Response, outcome: Outcome): KvdError {
   const type = response.type === 'result' ? response.result.type : response.type;
-  return new KvdError('KVD_INTERNAL', `the replica sent an answer of type '${type}'`, outcome);
+  return new KvdError('KVD_INTERNAL', `unexpected response of type '${type}'`, outcome);
 }
 
 function payloadBytes(task: Task): number {
@@ -223,7 +223,7 @@ function isRead(task: IdempotentTask | ReadTask): task is ReadTask {
 
 /** Encodes the command of a mutation that has its sequence number. */
 function numbered(task: SequencedTask, origin: Origin | null): Uint8Array {
-  if (origin === null) throw new Error('a mutation has no number');
+  if (origin === null) throw new Error('a mutation has no sequence number');
   let command: Uint8Array;
   // Not `...task`: copying the fields by name is faster, and every put comes through here.
   if (task.type === 'put') command = encodeCommand({ type: 'put', origin, key: task.key, value: task.value });

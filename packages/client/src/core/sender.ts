@@ -151,7 +151,7 @@ export class Sender<L extends SenderLink> {
 
   private whyWaiting({ isMutation }: Operation, whyNoLink: string): string {
     if (this.host.current === null) return whyNoLink;
-    if (!isMutation || this.session !== null) return 'too much was in flight';
+    if (!isMutation || this.session !== null) return 'too many operations were in flight';
     return this.refusal?.message ?? 'no session could be opened: there is no leader, or it has no majority';
   }
 
@@ -336,7 +336,7 @@ export class Sender<L extends SenderLink> {
         this.refusal = null;
       } else
         this.onNoSession(
-          new KvdError('KVD_INTERNAL', 'the replica did not answer with a session', 'not-done'),
+          new KvdError('KVD_INTERNAL', 'the replica did not respond with a session', 'not-done'),
         );
     });
   }

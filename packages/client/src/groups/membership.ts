@@ -95,7 +95,8 @@ export class Membership {
     // From now on leave() revokes this lease, so an in-flight write of the key is either undone or rejected.
     this.leases = [...this.leases, lease];
     try {
-      if (this.left.signal.aborted) throw new KvdError('KVD_CLOSED', 'left before it was in');
+      if (this.left.signal.aborted)
+        throw new KvdError('KVD_CLOSED', 'left the group before the join completed');
       const put = op.put(key, value, { lease: lease.id });
       const parts = { compares: [], success: [put, ...beside], failure: [] };
       const { revision } = await this.parts.writes.transact(parts, options);

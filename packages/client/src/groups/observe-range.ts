@@ -41,7 +41,7 @@ export function observeRange<T>(
     signal === undefined || signal.aborted
       ? (): void => undefined
       : onAbort(signal, () => {
-          if (isTimeout(signal)) end = { error: new KvdError('KVD_CLOSED', 'the time is over') };
+          if (isTimeout(signal)) end = { error: new KvdError('KVD_CLOSED', 'the signal timed out') };
           finish(null);
         });
 

@@ -101,5 +101,5 @@ export function recordIn<T extends object>({
   } catch {
     // Not JSON. The error below covers that.
   }
-  throw new KvdError('KVD_BAD_REQUEST', `${key} is no record of a queue: was it edited by hand?`);
+  throw new KvdError('KVD_BAD_REQUEST', `${key} is not a valid queue record: was it edited by hand?`);
 }

@@ -174,7 +174,7 @@ export class Job<Data = unknown> {
    * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. Nothing was done.
    */
   async finish(...operations: readonly TxnOperation[]): Promise<readonly OperationDone[]> {
-    if (this.isOver && !this.signal.aborted) throw bad(`job '${this.id}' is finished already`);
+    if (this.isOver && !this.signal.aborted) throw bad(`job '${this.id}' is already finished`);
     return this.leave({ to: 'done' }, operations);
   }
 
@@ -264,7 +264,7 @@ export class Job<Data = unknown> {
 
   /** @internal Marks the job as lost: another worker may hold it. */
   lose(
-    why = new KvdError('KVD_LOCK_LOST', `job '${this.id}' is no longer this worker's`, 'not-done'),
+    why = new KvdError('KVD_LOCK_LOST', `job '${this.id}' is no longer held by this worker`, 'not-done'),
   ): KvdError {
     this.isOver = true;
     this.stop(why);

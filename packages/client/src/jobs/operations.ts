@@ -1,3 +1,4 @@
+/** The client operations that queues and workers use, and the query for the jobs of a queue. */
 import type { JobsPage, JobsRequest, TxnParts } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
 import { type Caller, refuseOlder, unexpected } from '../requests/caller.js';

@@ -108,7 +108,7 @@ export class Queue<Data = unknown> {
   ) {
     const { keepMs = 0, ...others } = checkObject('options', options);
     const [unknown] = Object.keys(others);
-    if (unknown !== undefined) throw bad(`a queue has no option '${unknown}'; there is keepMs`);
+    if (unknown !== undefined) throw bad(`a queue has no option '${unknown}'; the only option is keepMs`);
     this.keys = new QueueKeys(name);
     this.keepMs = keepMs;
     this.adds = new TransactionBatcher(kv, () => AbortSignal.timeout(OUTCOME_TIMEOUT_MS));
@@ -148,7 +148,7 @@ export class Queue<Data = unknown> {
           `kv.queue('${data}').add({ … }), or queue.add({ name: '${data}', … })`,
       );
     if (unknown !== undefined)
-      throw bad(`add has no option '${unknown}'; there are ${ADD_OPTIONS.join(', ')}`);
+      throw bad(`add has no option '${unknown}'; expected one of ${ADD_OPTIONS.join(', ')}`);
   }
 
   /**
@@ -160,13 +160,12 @@ export class Queue<Data = unknown> {
     const { concurrency = 1, ttlMs = TTL_MS, onFailed, signal, ...others } = checkObject('options', options);
     checkSignal(signal);
     for (const name of Object.keys(others)) throw bad(`work has no option '${name}'`);
-    if (typeof handler !== 'function') throw bad('work: a function is expected');
-    if (onFailed !== undefined && typeof onFailed !== 'function')
-      throw bad('onFailed: a function is expected');
+    if (typeof handler !== 'function') throw bad('work: expected a function');
+    if (onFailed !== undefined && typeof onFailed !== 'function') throw bad('onFailed: expected a function');
     if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > WORKER_CONCURRENCY_MAX)
-      throw bad(`concurrency: ${concurrency} is not a whole number from 1 to ${WORKER_CONCURRENCY_MAX}`);
+      throw bad(`concurrency: ${concurrency} is not an integer from 1 to ${WORKER_CONCURRENCY_MAX}`);
     if (!Number.isInteger(ttlMs) || ttlMs < LEASE_TTL_MS_MIN || ttlMs > LEASE_TTL_MS_MAX)
-      throw bad(`ttlMs: ${ttlMs} is not a whole number from ${LEASE_TTL_MS_MIN} to ${LEASE_TTL_MS_MAX}`);
+      throw bad(`ttlMs: ${ttlMs} is not an integer from ${LEASE_TTL_MS_MIN} to ${LEASE_TTL_MS_MAX}`);
     const { kv, ask, keys, belongings, keepMs, version } = this;
     const context = { kv, ask, keys, belongings, keepMs, version };
     const worker = new Worker<Data>(context, handler, { concurrency, ttlMs, ...(onFailed && { onFailed }) });
@@ -187,7 +186,7 @@ export class Queue<Data = unknown> {
     ...options
   }: { readonly state?: JobState } & ReadOptions = {}): AsyncGenerator<JobView<Data>, void, void> {
     if (state !== undefined && !LISTED_STATES.includes(state))
-      throw bad(`state: '${state}' is none of ${LISTED_STATES.join(', ')}`);
+      throw bad(`state: '${state}' is not one of ${LISTED_STATES.join(', ')}`);
     for (const of of state === undefined ? LISTED_STATES : [state])
       for (let name: string | null = ''; name !== null; ) {
         const page: JobsPage = await this.ask({ of, name }, options);

@@ -23,7 +23,7 @@ export async function resultOf(
 ): Promise<unknown> {
   const untilMs =
     performance.now() + (timeoutMs === undefined ? Infinity : checkTimeout('timeoutMs', timeoutMs));
-  const late = new KvdError('KVD_TIMEOUT', `job '${id}' has not ended after ${timeoutMs} ms`, 'not-done');
+  const late = new KvdError('KVD_TIMEOUT', `job '${id}' has not finished after ${timeoutMs} ms`, 'not-done');
   for (;;) {
     const leftMs = Math.min(LONG_POLL_MS, untilMs - performance.now());
     if (leftMs <= 0) throw late;
@@ -60,7 +60,7 @@ async function outcomeFromHistory(kv: Operations, keys: QueueKeys, id: string): 
   );
   if (gone?.reason.startsWith(CANCELLED)) throw failed(id, gone.reason);
   if (gone !== undefined && gone.revision === left?.revision) return undefined;
-  const message = `queue '${keys.queue}' knows no job '${id}': there was none, or its end is forgotten`;
+  const message = `queue '${keys.queue}' has no job '${id}': it never existed, or its outcome is no longer retained`;
   throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
 }
 

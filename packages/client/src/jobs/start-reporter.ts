@@ -68,7 +68,7 @@ export class StartReporter {
     this.hasKey = true;
     const [worker] = results;
     if (!succeeded && worker?.type === 'entry' && !worker.entry)
-      throw new KvdError('KVD_LOCK_LOST', 'the key of the worker is gone');
+      throw new KvdError('KVD_LOCK_LOST', "the worker's key was deleted");
   }
 
   /** The value has a fixed length, so a token that has used up its quota can still write it. */

@@ -60,8 +60,9 @@ export class WorkerSession {
   }
 
   /** Writes the worker's key and returns the revision. */
-  async make(room: number | null, others: readonly TxnOperation[] = []): Promise<number> {
-    const value = room === null ? '' : JSON.stringify({ room });
+  async make(concurrency: number | null, others: readonly TxnOperation[] = []): Promise<number> {
+    // `room` is the stored name of the concurrency.
+    const value = concurrency === null ? '' : JSON.stringify({ room: concurrency });
     const put = op.put(this.key, value, { lease: this.lease.id });
     const txn = this.kv.txn().then(put, ...others);
     return (await txn.commit({ signal: this.signal })).revision;

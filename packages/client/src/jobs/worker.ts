@@ -221,7 +221,7 @@ export class Worker<Data = unknown> {
   /** Waits before retrying. Quota usage falls when results expire or jobs are dropped. */
   private async waitForQuota(error: unknown): Promise<void> {
     if (!this.hasWarnedOfQuota)
-      warn(`the worker of queue '${this.place.keys.queue}' waits for quota`, error, 'KVD_FORBIDDEN');
+      warn(`the worker of queue '${this.place.keys.queue}' is waiting for quota`, error, 'KVD_FORBIDDEN');
     this.hasWarnedOfQuota = true;
     await pause(QUOTA_RETRY_MS, this.closing.signal);
   }
@@ -270,7 +270,7 @@ export class Worker<Data = unknown> {
         () => ask(asked, { consistency, timeoutMs: LONG_POLL_MS, signal }),
         signal,
       );
-      if (next === WORKER_GONE) throw new KvdError('KVD_LOCK_LOST', 'the key of the worker is gone');
+      if (next === WORKER_GONE) throw new KvdError('KVD_LOCK_LOST', "the worker's key was deleted");
       if (jobs.length > 0) await version.refreshIfStale({ signal });
       // The worker was touched, so the response lists all jobs that it still holds.
       if (next === null) this.loseOthers(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));

@@ -88,7 +88,7 @@ export class Journal {
   /** Deletes the entries with indexes below `before`. This does not affect the index of the next entry. */
   async trim(range: { readonly before: number }, options: MutationOptions = {}): Promise<DeleteResult> {
     const { before } = checkObject('trim', range);
-    checkFields('trim has no bound', range, ['before']);
+    checkFields('trim has no option', range, ['before']);
     checkWhole('before', before);
     const prefix = journalPrefix(this.name);
     const keys = { from: prefix + journalDigits(0), to: prefix + journalDigits(before) };
@@ -103,7 +103,8 @@ export class Journal {
   async setRetention(retention: Partial<JournalRetention>, options?: MutationOptions): Promise<void> {
     const { keepEntries = 0, keepMs = 0, ...others } = checkObject('retention', retention);
     const [unknown] = Object.keys(others);
-    if (unknown !== undefined) throw bad(`a retention has keepEntries and keepMs, not '${unknown}'`);
+    if (unknown !== undefined)
+      throw bad(`setRetention has no option '${unknown}'; expected keepEntries or keepMs`);
     checkWhole('keepEntries', keepEntries);
     checkWhole('keepMs', keepMs);
     await this.caller.mutate(

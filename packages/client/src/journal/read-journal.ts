@@ -44,7 +44,7 @@ export async function* readJournal(
 ): AsyncGenerator<JournalEntry, void, void> {
   const { from, follow = false, ...how } = options;
   if (from !== undefined && (!Number.isSafeInteger(from) || from < 1))
-    throw bad(`from: ${from} is not the number of an entry; they begin with 1`);
+    throw bad(`from: ${from} is not a valid entry index: indexes start at 1`);
   checkFlag('follow', follow);
   const signal = checkSignal(how.signal);
   /** Whether the application has stopped the read. */

@@ -32,7 +32,7 @@ export class AcquireDeadline {
     const onCaller = (): void =>
       giveUp(withCause(new KvdError('KVD_CLOSED', `${what}: aborted`), caller?.reason));
     const onLate = (): void => {
-      const why = this.hasLease ? 'was not free' : 'could not be asked for: no lease was granted';
+      const why = this.hasLease ? 'was not acquired' : 'could not be requested: no lease was granted';
       giveUp(new KvdError('KVD_TIMEOUT', `${what} ${why} within ${timeoutMs} ms`));
     };
     this.sources = [

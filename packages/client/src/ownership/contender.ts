@@ -155,7 +155,7 @@ async function grantUnless(leases: Leases, ttlMs: number, givenUp: AbortSignal):
 }
 
 function tooLarge(what: string, bytes: number): KvdError {
-  const message = `${what}: a value of ${bytes} bytes, at most ${OWNER_BYTES_MAX} are possible`;
+  const message = `${what}: a value of ${bytes} bytes exceeds the limit of ${OWNER_BYTES_MAX}`;
   return new KvdError('KVD_TOO_LARGE', message);
 }
 
@@ -185,9 +185,10 @@ class Contender {
       const queue = queueOf(rooms === undefined ? entries : entries.filter(hasOwner), prefix);
       const at = queue.findIndex((each) => each.key === key);
       const own = queue[at];
-      if (own === undefined) throw new KvdError('KVD_LOCK_LOST', `${what}: the place in the queue is gone`);
+      if (own === undefined)
+        throw new KvdError('KVD_LOCK_LOST', `${what}: the position in the wait queue was lost`);
       const obstacle = blockerOf(queue, at);
-      if (obstacle === 'nothing') {
+      if (obstacle.type === 'none') {
         // The lease may have expired while this process was suspended.
         this.lease.checkTime();
         givenUp.throwIfAborted();
@@ -195,8 +196,8 @@ class Contender {
         ownership.guard(revision);
         return ownership;
       }
-      if (tryOnce) throw new KvdError('KVD_CONDITION_FALSE', `${what} is held by somebody else`);
-      if (obstacle === 'anybody') await rooms?.wait(prefix, key, revision, givenUp);
+      if (tryOnce) throw new KvdError('KVD_CONDITION_FALSE', `${what} is held by another client`);
+      if (obstacle.type === 'any-holder') await rooms?.wait(prefix, key, revision, givenUp);
       else await this.waitForEndOf(obstacle.key, revision);
     }
   }

@@ -58,7 +58,7 @@ export abstract class Fenced {
 
   private readonly transact: Transact = async (parts, options) => {
     if (parts.failure.some(({ type }) => type !== 'get'))
-      throw bad('the else of a fenced transaction may only get');
+      throw bad('the else branch of a fenced transaction may only contain gets');
     this.ownership.check();
     const compares = [this.ownership.condition, ...parts.compares];
     const failure = [op.get(this.key), ...parts.failure];
@@ -66,7 +66,7 @@ export abstract class Fenced {
     if (result.succeeded) return result;
     const [own, ...results] = result.results;
     if (own?.type !== 'entry')
-      throw new KvdError('KVD_INTERNAL', 'the replica did not say who the owner is', 'not-done');
+      throw new KvdError('KVD_INTERNAL', 'the response does not include the current owner', 'not-done');
     if (own.entry?.createRevision !== this.token) throw this.ownership.refused();
     return { ...result, results };
   };

@@ -47,7 +47,8 @@ export class Semaphore {
     readonly n: number,
   ) {
     if (typeof name !== 'string' || name === '') throw bad('a semaphore needs a name');
-    if (!Number.isSafeInteger(n) || n < 1) throw bad(`a semaphore for ${n}: it takes a whole number from 1`);
+    if (!Number.isSafeInteger(n) || n < 1)
+      throw bad(`invalid semaphore size ${n}: expected a positive integer`);
   }
 
   /** Waits for a permit. Takes the options of a lock, and rejects as kv.lock.acquire() does. */

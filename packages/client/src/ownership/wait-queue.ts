@@ -89,16 +89,21 @@ export function countAdmitted(queue: readonly QueuedContender[]): number {
   return at < 0 ? queue.length : at;
 }
 
-/**
- * Returns what blocks the contender at index `at`: 'nothing', a specific contender that must leave first, or 'anybody'
- * if it waits for any holder to leave.
- */
-export function blockerOf(
-  queue: readonly QueuedContender[],
-  at: number,
-): QueuedContender | 'nothing' | 'anybody' {
-  if (at < countAdmitted(queue)) return 'nothing';
+/** What a contender has to wait for. */
+export type Blocker =
+  /** The contender is admitted. */
+  | { readonly type: 'none' }
+  /** The contender with this key must leave first. */
+  | { readonly type: 'contender'; readonly key: string }
+  /** The contender waits for any holder to leave. */
+  | { readonly type: 'any-holder' };
+
+/** Returns what blocks the contender at index `at`. */
+export function blockerOf(queue: readonly QueuedContender[], at: number): Blocker {
+  if (at < countAdmitted(queue)) return { type: 'none' };
   const before = queue.slice(0, at);
-  if (queue[at]?.room === 1) return before.at(-1) ?? 'nothing';
-  return before.findLast(({ room }) => room === 1) ?? 'anybody';
+  const isExclusive = queue[at]?.room === 1;
+  const blocking = isExclusive ? before.at(-1) : before.findLast(({ room }) => room === 1);
+  if (blocking !== undefined) return { type: 'contender', key: blocking.key };
+  return { type: isExclusive ? 'none' : 'any-holder' };
 }

@@ -35,11 +35,12 @@ export interface ObjectCheckpoint {
   readonly state: object;
   readonly version: number;
   readonly index: number;
-  /** A running hash of all results so far. */
+  /** A running hash of all results so far. Snapshots store it under this name. */
   readonly trail: number;
 }
 
 interface MachineJson extends ObjectCheckpoint {
+  /** The result cache. Snapshots store it under this name. */
   readonly answers: ApplyResultCacheJson;
 }
 

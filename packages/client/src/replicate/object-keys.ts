@@ -35,7 +35,11 @@ export function parseEntry(text: string): LogEntry {
   }
   if (entry?.type === 'command' || entry?.type === 'version' || entry?.type === 'mark')
     return entry as LogEntry;
-  throw new KvdError('KVD_LEVEL_TOO_LOW', 'the log has an entry that this client does not know', 'not-done');
+  throw new KvdError(
+    'KVD_LEVEL_TOO_LOW',
+    'the log has an entry that this client does not support',
+    'not-done',
+  );
 }
 
 /** Returns null if the text is not a valid head, which means that the key was written by hand. */

@@ -34,9 +34,9 @@ export function checkReplicateOptions<State extends object, Command, Result>(
 ): void {
   const { version, signal } = checkObject('options', options);
   if (!Number.isSafeInteger(version) || version < 1)
-    throw bad(`version: ${version} is not a whole number from 1`);
+    throw bad(`version: ${version} is not a positive integer`);
   if (typeof options.initial !== 'function' || typeof options.apply !== 'function')
-    throw bad('initial and apply: functions are expected');
+    throw bad('initial and apply: expected functions');
   checkSignal(signal);
   // Other functions may be helpers that apply() calls through `this`.
   const shared = Object.entries(options).filter(
@@ -48,5 +48,5 @@ export function checkReplicateOptions<State extends object, Command, Result>(
 /** @throws KvdError KVD_BAD_REQUEST */
 export function checkId(id: string | undefined): void {
   if (id !== undefined && (typeof id !== 'string' || id === '' || Buffer.byteLength(id) > ID_BYTES_MAX))
-    throw bad(`id: text of 1 to ${ID_BYTES_MAX} bytes is expected`);
+    throw bad(`id: expected a string of 1 to ${ID_BYTES_MAX} bytes`);
 }

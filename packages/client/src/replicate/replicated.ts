@@ -143,7 +143,7 @@ export class Replicated<State extends object, Command, Result> {
     const limits = { timeoutMs, ...(signal !== undefined && { signal }) };
     const sinceMs = performance.now();
     const unknown = (why: string): KvdError =>
-      new KvdError('KVD_OUTCOME_UNKNOWN', `the answer of ${this.what} ${why}`);
+      new KvdError('KVD_OUTCOME_UNKNOWN', `the result of ${this.what} ${why}`);
     const answered = new Promise<ApplyResult | null>((resolve) => {
       this.callers.set(call, { id, at: null, resolve });
     });
@@ -155,10 +155,14 @@ export class Replicated<State extends object, Command, Result> {
         error.outcome === 'unknown' ? untilAnswered() : Promise.reject(error),
       );
       const answer = await Promise.race([answered, written]);
-      if (answer === null) throw unknown('is no longer known');
+      if (answer === null) throw unknown('is no longer available');
       if (answer.code !== 'done') throw new KvdError(answer.code, answer.text ?? '', 'not-done');
       if (answer.problem !== undefined)
-        throw new KvdError('KVD_BAD_REQUEST', `the command was done, but its ${answer.problem}`, 'unknown');
+        throw new KvdError(
+          'KVD_BAD_REQUEST',
+          `the command was applied, but its ${answer.problem}`,
+          'unknown',
+        );
       return (answer.text === null ? undefined : JSON.parse(answer.text)) as Result;
     } finally {
       this.callers.delete(call);
@@ -311,7 +315,7 @@ export class Replicated<State extends object, Command, Result> {
       return this.fail(
         new KvdError(
           'KVD_STATE_DIVERGED',
-          `${this.what} is not the same here as elsewhere: apply() is not deterministic`,
+          `${this.what} has diverged from the other copies: apply() is not deterministic`,
         ),
       );
     this.isHeadNew = false;
@@ -374,7 +378,7 @@ export class Replicated<State extends object, Command, Result> {
   private checkVersion({ moment }: ObjectStateMachine): void {
     const { version } = this.options;
     if (moment.version <= version) return;
-    const message = `${this.what} has version ${moment.version} from command ${moment.index + 1} on, and this program knows ${version}`;
+    const message = `${this.what} has version ${moment.version} from command ${moment.index + 1} on, but this program supports only version ${version}`;
     this.fail(new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done'));
   }
 

@@ -70,6 +70,7 @@ export class ApplyResultCache {
   private onceFor(id: string, run: () => ApplyResult): ApplyResult {
     const known = this.ids.get(id)?.answer;
     if (known !== undefined) return known;
+    // The text goes into snapshots that copies of other releases load, so it must not change.
     if (this.ids.size >= IDS_MAX)
       return { code: 'KVD_OVERLOADED', text: `${IDS_MAX} ids were given within an hour` };
     const answer = run();

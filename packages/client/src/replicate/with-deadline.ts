@@ -19,10 +19,10 @@ export async function withDeadline<T>(
   const over = new Promise<never>((_, reject) => {
     if (timeoutMs !== undefined) {
       const leftMs = Math.max(0, sinceMs + timeoutMs - performance.now());
-      timer = setTimeout(() => reject(late(`did not come within ${timeoutMs} ms`)), leftMs);
+      timer = setTimeout(() => reject(late(`was not available within ${timeoutMs} ms`)), leftMs);
     }
     const onAborted = (): void => {
-      const error = late('was not waited for');
+      const error = late('was not available before the signal aborted');
       error.cause = signal?.reason;
       reject(error);
     };

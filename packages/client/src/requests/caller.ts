@@ -116,7 +116,7 @@ export class Caller {
       };
       const onError = (error: KvdError): void => {
         if (error.code === 'KVD_CLOSED' && dispatcher.over.aborted)
-          error.message = `the client was closed before ${name}${key ? ` '${utf8(key)}'` : ''} had ended`;
+          error.message = `the client was closed before ${name}${key ? ` '${utf8(key)}'` : ''} completed`;
         end(withCallerStack(error));
       };
       const onAnswer = (response: Response): void => {
@@ -185,7 +185,7 @@ function encoded(command: Command): Uint8Array {
     return encodeCommand(command);
   } catch (error) {
     if (error instanceof KvdError) throw error;
-    throw withCause(bad(`this is not a valid ${command.type}: ${(error as Error).message}`), error);
+    throw withCause(bad(`invalid ${command.type}: ${(error as Error).message}`), error);
   }
 }
 
@@ -195,7 +195,7 @@ function encoded(command: Command): Uint8Array {
  */
 export function refuseOlder(error: unknown): never {
   if (!(error instanceof KvdError) || error.code !== 'KVD_BAD_REQUEST') throw error;
-  const message = 'the replica has an older version that does not know this request; nothing was done';
+  const message = 'the replica runs an older version that does not support this request; nothing was done';
   throw withCause(new KvdError('KVD_LEVEL_TOO_LOW', message), error);
 }
 

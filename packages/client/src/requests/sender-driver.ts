@@ -162,7 +162,7 @@ export class Dispatcher {
   private onDisplaced({ message }: KvdError): void {
     this.endAll(
       'KVD_WRONG_CLUSTER',
-      `another cluster has taken the place of this client's, which is of no use any more: ${message}`,
+      `another cluster has replaced this client's cluster; call connect() again: ${message}`,
     );
     void this.close();
   }

@@ -55,7 +55,7 @@ export class WatchManager {
     if (this.closedBy !== null) throw this.closedBy;
     if (signal?.aborted) throw aborted(signal);
     if (this.subscriptions.size >= WATCHES_PER_CONNECTION_MAX)
-      throw new KvdError('KVD_OVERLOADED', `${this.subscriptions.size} watches are open already`);
+      throw new KvdError('KVD_OVERLOADED', `${this.subscriptions.size} watches are already open`);
     const subscription = new Subscription(this.subscriptionHost, request, bounds);
     const { watch } = subscription;
     this.subscriptions.add(subscription);

@@ -13,8 +13,7 @@ const BUFFER_BYTES = 8 * 1024 * 1024;
 export function toWatchRequest(options: WatchOptions): { request: WatchRequest; bounds: WatchBounds } {
   checkOptions(options, [...RANGE_OPTIONS, 'key', 'fromRevision', 'lease']);
   const { fromRevision, previous = false, buffer = BUFFER_EVENTS, progress = false } = options;
-  if (!Number.isSafeInteger(buffer) || buffer < 1)
-    throw bad(`buffer: ${buffer} is not a whole number from 1`);
+  if (!Number.isSafeInteger(buffer) || buffer < 1) throw bad(`buffer: ${buffer} is not a positive integer`);
   const request = {
     ...toKeys('watch', options),
     fromRevision: checkRevision('fromRevision', fromRevision),

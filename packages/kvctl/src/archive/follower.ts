@@ -39,7 +39,7 @@ const BASE_PAUSE_MS = 30_000;
 /** How often to check whether the archived log has reached a new base snapshot. */
 const BASE_POLL_MS = 100;
 
-const OLD = 'it runs a release of kvd before 0.3.0, which cannot be archived';
+const OLD = 'the replica runs a kvd release older than 0.3.0, which does not support archiving';
 
 export type ReportArchiveEvent = (event: string, fields: JsonFields, words: string) => Promise<void>;
 
@@ -148,7 +148,7 @@ export class ArchiveFollower {
     }
     if (this.#clusterId !== clusterId)
       throw refused(
-        `${this.#folder.path} is an archive of cluster ${this.#clusterId}, and ${address} belongs to ${clusterId}: use another folder`,
+        `${this.#folder.path} is an archive of cluster ${this.#clusterId}, but ${address} belongs to ${clusterId}: use another directory`,
       );
   }
 
@@ -164,8 +164,8 @@ export class ArchiveFollower {
     const who =
       silent.length === 0
         ? `no replica has slot ${next} any more`
-        : `the replicas that answer have slot ${next} no more, and ${silent.join(', ')} said nothing for ${GAP_TIMEOUT_MS / 1_000} s`;
-    const words = `GAP: ${who}. What was done from there to the next base cannot be brought back`;
+        : `the reachable replicas no longer have slot ${next}, and ${silent.join(', ')} did not respond for ${GAP_TIMEOUT_MS / 1_000} s`;
+    const words = `GAP: ${who}. Changes from there to the next base snapshot cannot be restored`;
     await this.#options.tell('gap', { slot: next, silent }, words);
   }
 
@@ -174,7 +174,7 @@ export class ArchiveFollower {
     const { timeoutMs, tls, signal } = this.#options;
     const silent = new AbortController();
     const onSilence = (): void =>
-      silent.abort(new Error(`it has not heard of the others for ${SILENT_MS} ms`));
+      silent.abort(new Error(`no contact with the other replicas for ${SILENT_MS} ms`));
     const timer = setTimeout(onSilence, SILENT_MS);
     const { next } = this.#log;
     const target = `/v1/log?reader=${await this.#folder.name()}${next === null ? '' : `&from=${next}`}`;
@@ -190,7 +190,7 @@ export class ArchiveFollower {
           if (read.item.type === 'complete') await this.#onComplete(source, version);
         }
       }
-      throw new Error('it ended the log');
+      throw new Error('the replica closed the log stream');
     } catch (error) {
       if (signal.aborted) return;
       // Buffered entries stay in memory. Nothing more is read until the disk has free space.
@@ -210,8 +210,8 @@ export class ArchiveFollower {
     if (!this.#isFollowing) {
       const { address } = source;
       const { revision = 0 } = this.#log.progress ?? {};
-      const from = revision === 0 ? '' : `, from revision ${revision} on`;
-      await this.#options.tell('following', { address, revision }, `follows ${address}${from}`);
+      const from = revision === 0 ? '' : ` from revision ${revision}`;
+      await this.#options.tell('following', { address, revision }, `following ${address}${from}`);
     }
     this.#isFollowing = true;
     this.#trouble = '';
@@ -232,11 +232,11 @@ export class ArchiveFollower {
         await tell(
           'missing',
           { slot },
-          `files of the archive are missing after slot ${slot}: a new base is needed`,
+          `archive files are missing after slot ${slot}: a new base snapshot is needed`,
         );
       }
     } catch (error) {
-      await tell('trouble', { reason: reasonOf(error) }, `cannot tidy up: ${reasonOf(error)}`);
+      await tell('trouble', { reason: reasonOf(error) }, `archive maintenance failed: ${reasonOf(error)}`);
     }
     this.#keptUpMs = performance.now();
     this.#keepingUp = null;
@@ -263,7 +263,7 @@ export class ArchiveFollower {
       const { appliedThrough: slot } = decoder.finish().header.head;
       // Wait until the archived log reaches the snapshot. A snapshot beyond the end of the log would look like a gap.
       while (log.savedThrough < slot) await sleep(BASE_POLL_MS, undefined, { signal });
-      if (slot + 1 < log.first) throw unavailable('the log began anew meanwhile');
+      if (slot + 1 < log.first) throw unavailable('the log restarted after a gap in the meantime');
       const name = store.baseName(slot);
       await file.commit(name);
       this.#base = await store.readBase(this.#folder, { name, slot });
@@ -272,12 +272,12 @@ export class ArchiveFollower {
       await tell(
         'base',
         { slot, revision, bytes, why },
-        `new base at revision ${revision}, ${bytes} bytes: ${why}`,
+        `new base snapshot at revision ${revision}, ${bytes} bytes: ${why}`,
       );
     } catch (error) {
       await file?.drop().catch(() => undefined);
       const reason = isDiskError(error) ? `${this.#folder.path}: ${reasonOf(error)}` : reasonOf(error);
-      if (!signal.aborted) await tell('no-base', { reason }, `no new base: ${reason}`);
+      if (!signal.aborted) await tell('no-base', { reason }, `cannot take a base snapshot: ${reason}`);
     } finally {
       this.#isTakingBase = false;
       this.#nextBaseMs = performance.now() + BASE_PAUSE_MS;
@@ -286,7 +286,7 @@ export class ArchiveFollower {
 
   async #wait(reason: string): Promise<void> {
     const { signal, tell } = this.#options;
-    if (reason !== this.#trouble) await tell('waiting', { reason }, `waits: ${reason}`);
+    if (reason !== this.#trouble) await tell('waiting', { reason }, `waiting: ${reason}`);
     this.#trouble = reason;
     this.#isFollowing = false;
     await sleep(RETRY_MS, undefined, { signal }).catch(() => undefined);
@@ -303,8 +303,8 @@ function isDiskError(error: unknown): boolean {
  * `logBytes` is the size of the log since the last snapshot.
  */
 function whyNewBase(last: BaseBackup | null, version: string, logBytes: number): string {
-  if (last === null) return 'the log begins here';
+  if (last === null) return 'the archived log starts here';
   // A release with a bug fix may compute a different state from the same log.
-  if (last.version !== version) return `kvd ${version} goes on after ${last.version}`;
-  return logBytes > Math.max(LOG_BYTES_MIN, last.bytes) ? 'it is cheaper than to replay the log' : '';
+  if (last.version !== version) return `the kvd version changed from ${last.version} to ${version}`;
+  return logBytes > Math.max(LOG_BYTES_MIN, last.bytes) ? 'the log has grown larger than a snapshot' : '';
 }

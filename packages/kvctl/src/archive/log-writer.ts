@@ -61,10 +61,10 @@ export class LogWriter {
           this.savedThrough = item.firstSlot - 1;
         }
         if (item.firstSlot !== this.next)
-          throw new Error(`slot ${this.next} was asked for, not ${item.firstSlot}`);
+          throw new Error(`requested slot ${this.next}, but the stream starts at ${item.firstSlot}`);
         return;
       case 'entry':
-        if (item.slot !== this.next) throw new Error(`slot ${item.slot} came instead of ${this.next}`);
+        if (item.slot !== this.next) throw new Error(`expected slot ${this.next}, got ${item.slot}`);
         if (this.#part?.isEmpty === true) this.#partSinceMs = performance.now();
         this.#part?.add(read);
         this.#isMarked = false;
@@ -84,7 +84,7 @@ export class LogWriter {
           await this.save();
         return;
       case 'end':
-        throw new Error('a replica sent the end of a file');
+        throw new Error('unexpected end-of-file marker in the log stream');
     }
   }
 

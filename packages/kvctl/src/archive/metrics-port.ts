@@ -26,7 +26,7 @@ export function parseMetricsAddress(given: string): HostPort {
   const [, host = '127.0.0.1', digits = ''] = /^(?:\[?([^\s/[\]]+)\]?:)?(\d{1,5})$/.exec(given) ?? [];
   const port = Number(digits);
   if (port >= 1 && port <= 65_535) return { host, port };
-  throw usage(`--metrics: '${given}' is no PORT or HOST:PORT`);
+  throw usage(`--metrics: expected PORT or HOST:PORT, got '${given}'`);
 }
 
 /**
@@ -56,10 +56,10 @@ export async function serveMetrics(where: HostPort, read: () => ArchiveMetrics):
 
 function textOf({ behindMs, revision, gaps, baseMs }: ArchiveMetrics): string {
   const lines = [
-    ['behind_seconds', 'gauge', 'Age of the newest moment that can be brought back', behindMs / 1_000],
+    ['behind_seconds', 'gauge', 'Age of the latest point in time that can be restored', behindMs / 1_000],
     ['revision', 'gauge', 'The last revision in the archive', revision],
-    ['gaps_total', 'counter', 'Times that a part of the log was lost', gaps],
-    ['base_timestamp_seconds', 'gauge', 'When the last base was taken', baseMs / 1_000],
+    ['gaps_total', 'counter', 'Number of gaps in the archived log', gaps],
+    ['base_timestamp_seconds', 'gauge', 'When the last base snapshot was taken', baseMs / 1_000],
   ] as const;
   return lines
     .map(([name, type, help, value]) => {

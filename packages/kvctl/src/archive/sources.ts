@@ -94,5 +94,5 @@ function reasonOf(reports: readonly ReplicaReport[]): string {
   const reasons = reports.map(
     (report) => `${report.address}: ${report.error || textOf(report, 'reason') || textOf(report, 'role')}`,
   );
-  return reasons.join('; ') || 'no replica answers';
+  return reasons.join('; ') || 'no replica responds';
 }

@@ -63,6 +63,8 @@ export async function recoverAdmin(dataDirectory: string, id: TokenId, timeoutMs
   const reason = answer().refused;
   rmSync(file, { force: true });
   if (reason === undefined)
-    throw unavailable('no answer: a replica has to run on this directory, and its cluster needs a leader');
+    throw unavailable(
+      'no response: a replica must be running on this directory, and its cluster must have a leader',
+    );
   if (reason !== '') throw refused(reason);
 }

@@ -15,11 +15,11 @@ export function takeTokenFrom(file: string): void {
   } catch (error) {
     throw usage(`--token-file: ${file}: ${reasonOf(error)}`);
   }
-  if (!/^\S+$/.test(text)) throw usage(`--token-file: ${file} has no token in it`);
+  if (!/^\S+$/.test(text)) throw usage(`--token-file: ${file} does not contain a token`);
   currentToken = text;
 }
 
-/** Empty: none. */
+/** Returns the token, or an empty string if there is none. */
 export function ownToken(): string {
   return currentToken;
 }

@@ -44,7 +44,7 @@ export async function* fetchBytes(
   let hasBytes = false;
   request.on('timeout', () => {
     request.destroy(
-      new Error(begun ? `it sent nothing for ${STALL_MS} ms` : `it did not answer within ${beginMs} ms`),
+      new Error(begun ? `no data received for ${STALL_MS} ms` : `no response within ${beginMs} ms`),
     );
   });
   request.end();
@@ -59,7 +59,7 @@ export async function* fetchBytes(
   } catch (error) {
     if (signal.aborted || error instanceof KvdError) throw error;
     const why = error instanceof Error ? (whyNoKvd(error) ?? errorMessage(error)) : String(error);
-    throw unavailable(`${address}: ${hasBytes ? 'it broke off: ' : ''}${why}`);
+    throw unavailable(`${address}: ${hasBytes ? 'transfer interrupted: ' : ''}${why}`);
   } finally {
     request.destroy();
   }

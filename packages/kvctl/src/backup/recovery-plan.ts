@@ -16,14 +16,14 @@ const LOST_KEYS_SHOWN = 20;
 
 export function planText(plan: RecoveryPlan): string {
   const parts = [
-    `cluster ${plan.clusterId || 'not known'}`,
+    `cluster ${plan.clusterId || 'unknown'}`,
     directoriesTable(plan),
     ...damages(plan),
     ...quorumText(plan),
     chosenText(plan),
     ...slotsTable(plan),
     ...recoveredText(plan),
-    ...(plan.nothingLost ? ['Nothing that was acknowledged can be lost.'] : missingText(plan)),
+    ...(plan.nothingLost ? ['No acknowledged write can be lost.'] : missingText(plan)),
   ];
   return parts.join('\n');
 }
@@ -40,12 +40,12 @@ export function missingText(plan: RecoveryPlan): string[] {
       ...moreToSalvage(plan),
     );
   if (unseen !== null) {
-    const bound = unseen.last === null ? 'on, without a proven end' : `to ${unseen.last}`;
+    const bound = unseen.last === null ? 'and later, with no known upper bound' : `to ${unseen.last}`;
     const count = countOf(unseen);
     const why =
       voters === null
-        ? 'no survivor knows the members'
-        : `${voters.quorum} votes acknowledge a write, and ${voters.lost} voters are lost`;
+        ? 'no surviving replica knows the membership'
+        : `a write needs ${voters.quorum} votes, and ${voters.lost} voters are lost`;
     lines.push(
       `MAY BE LOST: acknowledged writes in slots ${unseen.first} ${bound}${count === null ? '' : ` (${count} slots at most)`}: ${why}.`,
     );
@@ -67,7 +67,7 @@ function moreToSalvage({ directories, recovered }: RecoveryPlan): string[] {
   if (recovered === null) return [];
   return directories
     .filter(({ stateDamage }) => stateDamage !== null)
-    .map(({ directory }) => `To salvage the damaged state in ${directory}, name that directory alone.`);
+    .map(({ directory }) => `To salvage the damaged state in ${directory}, specify only that directory.`);
 }
 
 /** Describes what was salvaged from a damaged state. */
@@ -77,17 +77,17 @@ function salvagedText(
 ): string[] {
   const of = keysBefore === null ? '' : ` of ${keysBefore}`;
   const lines = [
-    `SALVAGED: no whole state is left. Of the damaged one in ${directory} ${keys}${of} keys are whole, and kept.`,
+    `SALVAGED: no intact state is left. In the damaged state in ${directory}, ${keys}${of} keys are intact and are kept.`,
   ];
   if (lost > 0) {
     const shown = lostKeys.slice(0, LOST_KEYS_SHOWN).map(printable).join(' ');
     const more =
       lost > LOST_KEYS_SHOWN ? ` … and ${lost - LOST_KEYS_SHOWN} more; -o json lists up to 1000` : '';
-    lines.push(`LOST, as far as it is known by name: ${counted(lost, 'key')}: ${shown}${more}`);
+    lines.push(`LOST, among the keys whose names are known: ${counted(lost, 'key')}: ${shown}${more}`);
   }
   lines.push(
-    'MAY BE LOST: keys whose names are lost, too. Other keys may have an older value, or be back after they were deleted.',
-    'All sessions have ended, and all leases begin their full time again.',
+    'MAY BE LOST: keys whose names are also lost. Other keys may have an older value, and deleted keys may reappear.',
+    'All sessions have ended, and all leases restart with their full TTL.',
   );
   if (outOfReach !== null)
     lines.push(
@@ -113,7 +113,7 @@ function directoriesTable({ directories }: RecoveryPlan): string {
     ({ replicaId, role, logDamage, promised, chosenThrough, accepted, state, directory }) =>
       [
         replicaId ?? '?',
-        role ?? 'no member',
+        role ?? 'non-member',
         logDamage === null ? 'ok' : 'DAMAGED',
         promised,
         chosenThrough,
@@ -130,17 +130,17 @@ function directoriesTable({ directories }: RecoveryPlan): string {
 function damages({ directories }: RecoveryPlan): string[] {
   return directories.flatMap(({ directory, incarnation, logDamage, stateDamage, stateMended }) =>
     [
-      `incarnation ${incarnation ?? 'not known'}`,
+      `incarnation ${incarnation ?? 'unknown'}`,
       logDamage && `its log is damaged and counts as lost, except for what can be read: ${logDamage}`,
       stateDamage && `its state is damaged: ${stateDamage}`,
       stateMended &&
-        `its state is damaged, but whole at the slot named here, without its history: ${stateMended}`,
+        `its state is damaged, but intact at the slot shown here, without its history: ${stateMended}`,
     ].flatMap((line) => (line ? `${directory}: ${line}` : [])),
   );
 }
 
 function quorumText({ voters }: RecoveryPlan): string[] {
-  if (voters === null) return ['no survivor knows the members'];
+  if (voters === null) return ['no surviving replica knows the membership'];
   const { members, quorum, lost } = voters;
   const lostIds = members.filter(({ survived }) => !survived).map(({ replicaId }) => replicaId);
   const who = lost === 0 ? '' : `: ${lostIds.join(', ')}`;
@@ -151,7 +151,9 @@ function chosenText({ knownThrough, provenThrough, knownWallMs, startFrom }: Rec
   const time = knownWallMs === null ? '' : ` (${timeOf(knownWallMs)})`;
   const more = provenThrough > knownThrough ? `, proven through ${provenThrough}` : '';
   const who =
-    startFrom === null ? '' : `; replica ${startFrom.replicaId ?? '?'} knows most: ${startFrom.directory}`;
+    startFrom === null
+      ? ''
+      : `; replica ${startFrom.replicaId ?? '?'} is the most up to date: ${startFrom.directory}`;
   return `known chosen through slot ${knownThrough}${time}${more}${who}`;
 }
 
@@ -172,7 +174,7 @@ function slotCells(planned: PlannedSlot): string[] {
     kept ? 'yes' : 'no',
     unseen ? 'POSSIBLE' : 'no',
     ballot ?? '-',
-    ballot === null ? '-' : `${holders.join(',') || 'no voter'} (${quorum} choose)`,
+    ballot === null ? '-' : `${holders.join(',') || 'no voter'} (quorum ${quorum})`,
     revisions === null ? '-' : revisions[0] === revisions[1] ? 'none' : `${revisions[0] + 1}-${revisions[1]}`,
     timeOf(value?.wallMs) ?? '',
     what,
@@ -194,11 +196,11 @@ function recoveredText({ recovered, salvaged, nothingLost, skipped }: RecoveryPl
   const { base, baseSlot, slot, revision, stateHash, contentHash } = recovered;
   const begin = base === null ? 'the logs alone' : `the state of ${base} at slot ${baseSlot}`;
   const from =
-    salvaged === null ? `${begin}, and the logs through slot ${slot}` : `what is whole of ${begin}`;
+    salvaged === null ? `${begin}, and the logs through slot ${slot}` : `the intact part of ${begin}`;
   const flag = nothingLost ? '' : `${skipOptions(skipped)} --accept-loss`;
   return [
     `recovered: ${from}: revision ${revision}, state ${stateHash}, contents ${contentHash}`,
-    `next: kvctl recover apply --data NEW --peers 1=HOST:PORT,…${flag} and the same directories`,
+    `next: kvctl recover apply --data NEW --peers 1=HOST:PORT,…${flag} followed by the same directories`,
   ];
 }
 

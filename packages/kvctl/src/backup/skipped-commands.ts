@@ -13,7 +13,7 @@ export function parseSkip(text: string): SkipRequest {
   const [, slot, part] = /^([1-9]\d{0,14}):(\d{1,5}|clock)$/.exec(text) ?? [];
   if (part === undefined)
     throw usage(
-      `--skip: '${text}' is not SLOT:INDEX, SLOT:clock or failing; kvctl recover plan shows what fails`,
+      `--skip: expected SLOT:INDEX, SLOT:clock or failing, got '${text}'; kvctl recover plan shows what fails`,
     );
   return { slot: Number(slot), part: part === 'clock' ? part : Number(part) };
 }

@@ -241,8 +241,7 @@ async function signerOf(key: KeyObject): Promise<Signer> {
       : namedCurve === undefined
         ? null
         : { name: 'ECDSA', namedCurve, hash };
-  if (algorithm === null)
-    throw refused(`the key of the CA is of a kind that kvctl cannot sign with; ECDSA and RSA are possible`);
+  if (algorithm === null) throw refused(`unsupported CA key type: kvctl can sign with ECDSA and RSA keys`);
   const der = key.export({ type: 'pkcs8', format: 'der' });
   return { key: await webcrypto.subtle.importKey('pkcs8', der, algorithm, false, ['sign']), algorithm };
 }

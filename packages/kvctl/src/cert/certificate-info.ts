@@ -59,7 +59,7 @@ export function endText({ notBefore, notAfter, valid }: CertificateInfo, nowMs: 
   const leftMs = Date.parse(notAfter) - nowMs;
   const what =
     leftMs <= 0
-      ? `ended ${spanText(-leftMs)} ago`
+      ? `expired ${spanText(-leftMs)} ago`
       : valid
         ? `${spanText(leftMs)} left`
         : `not valid before ${timeText(notBefore)}`;

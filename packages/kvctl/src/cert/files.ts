@@ -89,7 +89,7 @@ export class CertificateFiles {
     try {
       return createPrivateKey(read(file));
     } catch {
-      throw refused(`${file} holds no private key in PEM without a password`);
+      throw refused(`${file} does not contain an unencrypted PEM private key`);
     }
   }
 

@@ -23,13 +23,14 @@ export function parseHost(option: string, given: string): Host {
   const bad = (why: string) => usage(`${option}: '${given}' ${why}`);
   const typed = given.replace(/^\[(.+)\]$/, '$1');
   if (isIP(typed) !== 0) {
-    if (typed.includes('%')) throw bad('has a zone, which a certificate cannot name');
+    if (typed.includes('%')) throw bad('has an IPv6 zone, which a certificate cannot contain');
     const name = isIPv6(typed) ? shortIPv6(typed) : typed;
-    if (ANY.includes(name)) throw bad('is an address to listen on; give the one at which others reach it');
+    if (ANY.includes(name))
+      throw bad('is a wildcard listen address; specify the address at which others reach the host');
     return { typed, type: 'ip', name };
   }
   if (typed.includes('*'))
-    throw bad('has a wildcard; a certificate proves which replica its owner is, so name each host');
+    throw bad('has a wildcard; a certificate identifies one replica, so list each host');
   if (/:\d+$/.test(typed)) throw bad('has a port; a certificate is for all ports of a host');
   const name = domainToASCII(typed);
   const labels = name.split('.');
@@ -38,7 +39,7 @@ export function parseHost(option: string, given: string): Host {
     labels.every((label) => LABEL.test(label)) &&
     !/^\d+$/.test(labels.at(-1) ?? '') &&
     !/[/\\%]/.test(typed);
-  if (!isName) throw bad('is not the name or the address of a host');
+  if (!isName) throw bad('is not a valid host name or IP address');
   return { typed, type: 'dns', name };
 }
 

@@ -28,6 +28,7 @@ export interface CommandExtras {
 }
 
 interface Row<K extends Kinds, A = Args<K>> {
+  /** The one-line description in --help. */
   readonly about: string;
   /** The global options that have an effect, in any form of the command. */
   readonly uses: readonly GlobalOption[];
@@ -38,6 +39,7 @@ interface Row<K extends Kinds, A = Args<K>> {
   readonly form?: (args: A) => readonly [string, readonly GlobalOption[]];
   /** The options, and the operands that appear in the usage string. */
   readonly has?: K;
+  /** Text that --help prints after the options. */
   readonly more?: string;
   /** Marks the command that its group runs when no subcommand is given. */
   readonly isDefault?: true;
@@ -110,7 +112,7 @@ export function defineRows(
     begun.add(group);
     const members = Object.entries(rows).filter(([each]) => each.startsWith(`${group} `));
     cli.command(group, about, (y) => {
-      y.demandCommand(1, `say which: kvctl ${group} --help lists them`);
+      y.demandCommand(1, `missing subcommand: kvctl ${group} --help lists them`);
       // An option shared by all subcommands becomes an option of the group.
       for (const [name, kind] of Object.entries(row.has ?? {}))
         if (members.every(([each, { has }]) => has?.[name] === kind && !isOperand(each, name)))

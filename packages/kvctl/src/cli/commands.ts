@@ -42,7 +42,7 @@ export const COMMANDS: CommandRows = {
   ...SCRIPTS,
   ...LOAD,
   status: command({
-    about: 'show the state of every replica',
+    about: 'show the status of every replica',
     uses: CONNECTS,
     more: 'Exits with 3 when no leader can be reached.',
     run: async (context) => (await import('../commands/status.js')).status(context),
@@ -59,7 +59,7 @@ export const COMMANDS: CommandRows = {
   version: command({
     about: 'show the version',
     uses: [],
-    more: 'kvctl status shows those of the replicas.',
+    more: 'kvctl status shows the versions of the replicas.',
     run: async ({ out }) => {
       const version = readVersion();
       await out.result({ version }, version);
@@ -71,11 +71,11 @@ export const COMMANDS: CommandRows = {
     has: {
       shell: oneOf<(typeof SHELL_NAMES)[number] | ''>(
         SHELL_NAMES,
-        `one of ${SHELL_NAMES.join(', ')} [your own]`,
+        `one of ${SHELL_NAMES.join(', ')} [$SHELL]`,
         {},
       ),
     },
-    more: 'Its first line says where it belongs.',
+    more: 'A comment at the top of the script explains how to install it.',
     run: async ({ out }, { shell }) => {
       await out.write(COMPLETION[shell || ownShell()]);
     },
@@ -86,16 +86,16 @@ export const COMMANDS: CommandRows = {
 export const GROUPS: Readonly<Record<string, string>> = {
   lease: 'grant, renew, show and revoke leases',
   journal: 'append to ordered logs, and read and trim them',
-  queue: 'add jobs to a queue, and do them',
-  member: 'list and change the members',
+  queue: 'add, process and inspect jobs',
+  member: 'list members and change the membership',
   snapshot: 'save, check and restore backups',
-  archive: 'keep a copy of the cluster that goes back to every moment',
-  cert: 'make, renew and show certificates for TLS',
-  auth: 'turn rights on and off',
-  token: 'make, list and revoke tokens',
-  chaos: 'make running replicas fail on purpose',
+  archive: 'archive a cluster for point-in-time recovery',
+  cert: 'create, renew and show TLS certificates',
+  auth: 'enable and disable authentication',
+  token: 'create, list and revoke tokens',
+  chaos: 'inject faults into running replicas',
   cluster: 'run a cluster on this machine',
-  drill: 'break a test cluster, and check it',
+  drill: 'inject faults into a test cluster and check it',
   recover: 'rebuild a cluster that lost its majority',
 };
 

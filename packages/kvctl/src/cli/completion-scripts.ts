@@ -2,8 +2,8 @@
  * Tab completion scripts for the user's shell. They invoke the kvctl named on the command line, as in `bin/kvctl get
  * gr`, so it need not be on the PATH. No space is appended after a key that ends with a slash.
  */
-const bash = `# To complete words of kvctl now and later: kvctl completion bash >> ~/.bashrc
-# It asks kvctl --get-yargs-completions WORD… for them.
+const bash = `# To install tab completion for kvctl: kvctl completion bash >> ~/.bashrc
+# It gets the completions from kvctl --get-yargs-completions WORD….
 _kvctl_complete() {
   local word="\${COMP_WORDS[COMP_CWORD]}" program="\${COMP_WORDS[0]/#\\~/$HOME}"
   mapfile -t COMPREPLY < <(SHELL=bash "$program" --get-yargs-completions "\${COMP_WORDS[@]}" 2>/dev/null |
@@ -14,7 +14,7 @@ complete -o bashdefault -o default -F _kvctl_complete kvctl
 `;
 
 const zsh = `#compdef kvctl
-# To complete words of kvctl now and later, after compinit: kvctl completion zsh >> ~/.zshrc
+# To install tab completion for kvctl, after compinit: kvctl completion zsh >> ~/.zshrc
 _kvctl_complete() {
   local -a found
   found=("\${(@f)$(SHELL=bash \${~\${(Q)words[1]}} --get-yargs-completions "\${(@Q)words[1,CURRENT]}" 2>/dev/null)}")
@@ -26,7 +26,7 @@ _kvctl_complete() {
 if [[ "\${zsh_eval_context[-1]}" == loadautofunc ]]; then _kvctl_complete "$@"; else compdef _kvctl_complete kvctl; fi
 `;
 
-const fish = `# To complete words of kvctl: kvctl completion fish > ~/.config/fish/completions/kvctl.fish
+const fish = `# To install tab completion for kvctl: kvctl completion fish > ~/.config/fish/completions/kvctl.fish
 function __kvctl_complete
   set -l words (commandline -opc) (commandline -ct)
   SHELL=bash $words[1] --get-yargs-completions $words 2>/dev/null

@@ -91,7 +91,7 @@ function refuseProgram(words: readonly string[], { words: name, end }: CommandWo
   if (program === undefined || words.slice(end, program).some((word) => SEVERAL_LETTERS.test(word))) return;
   const typed = words.map((word) => (/^[\w./:=,@%+-]+$/.test(word) ? word : `'${word}'`));
   const right = ['kvctl', ...typed.slice(0, program), '--', ...typed.slice(program)].join(' ');
-  throw usage(`a program to run comes after --: ${right}`);
+  throw usage(`the program to run must follow --: ${right}`);
 }
 
 interface CommandWords {
@@ -116,7 +116,7 @@ export function takeProgram(args: Arguments): void {
   if (takesProgram(args._.join(' ')) === undefined) return;
   const name = POSITIONALS.find((each) => String(args[each]).startsWith(PROGRAM));
   if (name !== 'program' && typeof args['program'] === 'string')
-    throw usage(`unexpected word '${plainText(args['program'])}'; a program to run comes after --`);
+    throw usage(`unexpected argument '${plainText(args['program'])}'; the program to run must follow --`);
   if (name === 'name') throw usage('the name is missing before --');
   const words = name === undefined ? [] : String(args[name]).slice(PROGRAM.length).split(SHIELD);
   if (name !== undefined) delete args[name];

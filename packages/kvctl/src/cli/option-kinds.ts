@@ -113,12 +113,12 @@ export function secondsAsMs(name: string, given: string, minMs: number, maxMs: n
 export function wholeNumber(name: string, given: unknown, min: number, max: number): number {
   const value = /^\d+$/.test(String(given)) ? Number(given) : Number.NaN;
   if (value >= min && value <= max) return value;
-  throw usage(`${name}: '${String(given)}' is not a whole number from ${min} to ${max}`);
+  throw usage(`${name}: '${String(given)}' is not an integer from ${min} to ${max}`);
 }
 
 export function leaseOf(given: string, name: string): number {
   const lease = parseLease(given);
-  if (lease === null) throw usage(`${name}: '${given}' is not the number of a lease`);
+  if (lease === null) throw usage(`${name}: '${given}' is not a valid lease id`);
   return lease;
 }
 
@@ -129,19 +129,19 @@ export const at = (describe: string, instead = 'revision'): OptionKind<number | 
 };
 
 export const scratch = read(
-  'bring the state of the archive back in this folder [the temporary directory]',
+  'working directory for restoring the archived state [the temporary directory]',
   parseScratchDirectory,
 );
 
 function parseTimeOption(given: string, name: string): number {
   const ms = parseTime(given);
-  if (ms === null) throw usage(`${name}: '${given}' is no time such as 2026-01-31T12:00:00Z`);
+  if (ms === null) throw usage(`${name}: expected a time such as 2026-01-31T12:00:00Z, got '${given}'`);
   return ms;
 }
 
 function parseScratchDirectory(given: string): string {
   if (statSync(given, { throwIfNoEntry: false })?.isDirectory() === true) return given;
-  throw usage(`--scratch: there is no folder ${given}`);
+  throw usage(`--scratch: no such directory: ${given}`);
 }
 
 /** Parses a lease TTL in seconds into ms. */
@@ -156,7 +156,7 @@ export function sizeOf(given: string, name: string): number {
   const power = SIZE_UNITS.findIndex((each) => each.toLowerCase() === unit.toLowerCase());
   const bytes = Math.round(Number(count) * (binary ? 1024 : 1000) ** power);
   if (bytes >= 1 && bytes <= NUMBER_MAX) return bytes;
-  throw usage(`${name}: '${given}' is no size; 500, 64KiB and 1.5GB are`);
+  throw usage(`${name}: expected a size such as 500, 64KiB or 1.5GB, got '${given}'`);
 }
 
 /** Formats a human-readable size that sizeOf() can parse. */

@@ -10,14 +10,14 @@ const ENTRY = /^(\d{1,10})=([^\s,/=]+):(\d{1,5})$/;
 /** Returns the members sorted by id. @throws CliError usage that names the wrong entry */
 export function parseMembers(text: string): SeedMember[] {
   const members = text.split(',').map((part) => parseMember(part.trim()));
-  if (members.length > MEMBERS_MAX) throw usage(`--peers: at most ${MEMBERS_MAX} members are possible`);
+  if (members.length > MEMBERS_MAX) throw usage(`--peers: at most ${MEMBERS_MAX} members are allowed`);
   for (const [i, { replicaId, address }] of members.entries()) {
     const duplicate = members.find(
       (other, j) => j < i && (other.replicaId === replicaId || other.address === address),
     );
     if (duplicate !== undefined)
       throw usage(
-        `--peers: ${replicaId}=${address} and ${duplicate.replicaId}=${duplicate.address} contradict each other`,
+        `--peers: ${replicaId}=${address} and ${duplicate.replicaId}=${duplicate.address} have the same id or address`,
       );
   }
   return members.sort((a, b) => a.replicaId - b.replicaId);
@@ -46,12 +46,12 @@ const REVISION_STEP_MAX = 2 ** 52;
 export const NEW_CLUSTER = {
   data: text('create replica-1, replica-2, … in this new or empty directory (required)'),
   peers: readOr(
-    'name the members, ID=HOST:PORT,…; a witness ends in /witness (required)',
+    'the members, ID=HOST:PORT,…; a witness ends in /witness (required)',
     undefined,
     parseMembers,
   ),
   'revision-step': number(
-    'begin this many revisions above the old cluster [1000000000]',
+    'start this many revisions above the old cluster [1000000000]',
     1,
     REVISION_STEP_MAX,
   ),

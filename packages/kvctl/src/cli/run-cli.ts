@@ -105,15 +105,15 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
     .exitProcess(false)
     .strictCommands()
     .strict()
-    .demandCommand(1, 'say which command; kvctl --help lists them')
+    .demandCommand(1, 'missing command; kvctl --help lists them')
     .help('help', 'show this help')
     .version('version', 'show the version', readVersion())
     .alias('h', 'help')
     .wrap(Math.min(HELP_COLUMNS_MAX, process.stdout.columns || HELP_COLUMNS_MAX))
     .epilogue(
       'kvctl COMMAND --help shows the options of a command.\n\n' +
-        'Exit codes: 0 done, 1 the answer is no, 2 bad usage, 3 no replica can answer,\n' +
-        '4 refused, 5 nobody knows whether it was done.\n\n' +
+        'Exit codes: 0 success, 1 negative result, 2 usage error, 3 unavailable,\n' +
+        '4 refused, 5 outcome unknown.\n\n' +
         'Environment: KVCTL_ENDPOINTS, KVCTL_TLS_CA, KVCTL_TLS_CERT, KVCTL_TLS_KEY,\n' +
         'KVCTL_PRINCIPAL, KVCTL_HISTORY. See docs/KVCTL.md.',
     )

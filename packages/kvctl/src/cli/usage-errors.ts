@@ -45,13 +45,13 @@ export function unknownOption(word: string, command: string, known: readonly str
   const shown = word.length > WORD_SHOWN_MAX ? `${word.slice(0, WORD_SHOWN_MAX)}…` : word;
   const [, name = ''] = /^--?([^=]+)/.exec(word) ?? [];
   const meant = name.length > 1 ? nearest(name, known) : undefined;
-  if (meant !== undefined) return `there is no option ${shown}; did you mean --${meant}?`;
+  if (meant !== undefined) return `unknown option ${shown}; did you mean --${meant}?`;
   const isCommand = COMMAND_NAMES.includes(command);
   const dashes = /^-[a-z]{3,}$/i.test(word) ? '; long options have two dashes' : '';
-  const help = `there is no option ${shown}${dashes}; kvctl ${isCommand ? `${command} ` : ''}--help lists them`;
+  const help = `unknown option ${shown}${dashes}; kvctl ${isCommand ? `${command} ` : ''}--help lists them`;
   if (!isCommand || !usedBy(command).includes('hex')) return help;
   const example = command === 'put' ? 'put k' : command;
-  return `${help}; a key or value that begins with a dash comes after --: kvctl ${example} -- ${shown}`;
+  return `${help}; a key or value that begins with a dash must follow --: kvctl ${example} -- ${shown}`;
 }
 
 /** `words` are the typed words without options. */
@@ -65,9 +65,8 @@ function unknownCommand(words: readonly string[]): string {
     group === '' ? (name.split(' ')[0] ?? '') : name,
   );
   const near = nearest(typed, [...new Set(known), ...Object.keys(OTHER_NAMES)]);
-  if (near !== undefined)
-    return `there is no command ${typed}; did you mean kvctl ${OTHER_NAMES[near] ?? near}?`;
-  return `there is no command ${typed}; kvctl ${group}--help lists what there is`;
+  if (near !== undefined) return `unknown command ${typed}; did you mean kvctl ${OTHER_NAMES[near] ?? near}?`;
+  return `unknown command ${typed}; kvctl ${group}--help lists the commands`;
 }
 
 /**
@@ -78,7 +77,7 @@ function unknownCommand(words: readonly string[]): string {
 export function helpAmidWords(words: readonly string[]): string | null {
   const command = words.slice(0, commandLength(words)).join(' ');
   if (words.length <= commandLength(words) || !usedBy(command).includes('hex')) return null;
-  return 'nothing was done: a key or value that is called --help, -h or --version comes after --: kvctl put k -- --help';
+  return 'nothing was done: a key or value named --help, -h or --version must follow --: kvctl put k -- --help';
 }
 
 /** The number of words that name the command: 2 with a subcommand, else 1. */
@@ -104,13 +103,13 @@ export function usageMessage(message: string, words: readonly string[]): string 
   }
   const [, argument, given, choices] =
     /^Invalid values:\n +Argument: (.+), Given: "(.*)", Choices: (.+)$/m.exec(message) ?? [];
-  if (argument !== undefined) return `${argument}: '${given}' is none of ${choices?.replaceAll('"', '')}`;
+  if (argument !== undefined) return `${argument}: '${given}' is not one of ${choices?.replaceAll('"', '')}`;
   const [, unknown] = /^Unknown (?:commands?|arguments?): (.+)$/s.exec(message) ?? [];
   if (unknown === undefined) return message;
   if (!COMMAND_NAMES.includes(command)) return unknownCommand(words);
   if (unknown !== words.slice(commandLength(words)).join(', ')) return message;
-  const quotes = command === 'put' ? '; a value with blanks goes between quotes' : '';
-  return `'${unknown.replaceAll(', ', ' ')}' is too much: kvctl ${command} --help shows what ${command} takes${quotes}`;
+  const quotes = command === 'put' ? '; quote a value that contains spaces' : '';
+  return `unexpected argument '${unknown.replaceAll(', ', ' ')}': see kvctl ${command} --help${quotes}`;
 }
 
 /** The message for an operand that is missing after `given` others. */
@@ -118,20 +117,20 @@ function missingOperand(command: string, given: number): string {
   if (command === 'put' && given === 1)
     return 'the value is missing: kvctl put KEY VALUE, where - reads it from stdin';
   const [words = command] = commandNamed(command) ?? [];
-  return `${words.match(/<[^>]+>/g)?.[given] ?? 'something'} is missing: kvctl ${words}; kvctl ${command} --help says more`;
+  return `${words.match(/<[^>]+>/g)?.[given] ?? 'an argument'} is missing: kvctl ${words}; see kvctl ${command} --help`;
 }
 
 const WHY_NOT: Readonly<Record<GlobalOption, string>> = {
-  endpoints: 'asks no cluster over the network',
-  'tls-ca': 'asks no cluster over the network',
-  'tls-cert': 'asks no cluster over the network',
-  'tls-key': 'asks no cluster over the network',
-  timeout: 'waits for no cluster',
+  endpoints: 'does not connect to a cluster',
+  'tls-ca': 'does not connect to a cluster',
+  'tls-cert': 'does not connect to a cluster',
+  'tls-key': 'does not connect to a cluster',
+  timeout: 'does not wait for a cluster',
   consistency: 'reads nothing that could be stale',
-  principal: 'changes nothing that is noted in the history',
-  reason: 'changes nothing that is noted in the history',
-  hex: 'is given no keys or values',
-  base64: 'is given no keys or values',
+  principal: 'makes no change that is recorded in the history',
+  reason: 'makes no change that is recorded in the history',
+  hex: 'takes no keys or values',
+  base64: 'takes no keys or values',
 };
 
 const SETTINGS: readonly GlobalOption[] = ['endpoints', ...TLS, 'timeout', 'principal'];
@@ -175,6 +174,6 @@ export function rejectUnusedOptions(words: readonly string[], args: Arguments, r
   const idle = typedAmong(words).find((name) => !used.includes(name) && !mayBeUnused(name, command));
   if (idle === undefined) return;
   // Only kvctl cluster refuses --endpoints.
-  const instead = idle === 'endpoints' ? '; --dir says which it works on' : '';
-  throw usage(`--${idle} does nothing here: kvctl ${`${command} ${form}`.trim()} ${WHY_NOT[idle]}${instead}`);
+  const instead = idle === 'endpoints' ? '; use --dir to select the cluster' : '';
+  throw usage(`--${idle} has no effect: kvctl ${`${command} ${form}`.trim()} ${WHY_NOT[idle]}${instead}`);
 }

@@ -31,17 +31,17 @@ export async function findReplica(
   if (former !== undefined) {
     const ids = cluster.idsOf(former);
     if (ids[0] === undefined) throw refused(`no replica is ${former}`);
-    if (ids.length > 1) throw refused(`say which one: replicas ${ids.join(', ')} are ${former}`);
+    if (ids.length > 1) throw refused(`specify a replica id: replicas ${ids.join(', ')} are ${former}`);
     return ids[0];
   }
   let leader = 0;
   await until(ELECTION_MS, async () => {
     if (cluster.idsOf('running').length === 0)
-      throw refused(`no replica runs in ${cluster.dir}: ${clusterCommand('up', cluster.dir)}`);
+      throw refused(`no replica is running in ${cluster.dir}: ${clusterCommand('up', cluster.dir)}`);
     leader = leaderOf(await cluster.reports());
     return leader !== 0;
   });
-  if (leader === 0) throw unavailable('no replica leads');
+  if (leader === 0) throw unavailable('there is no leader');
   return leader;
 }
 
@@ -74,7 +74,7 @@ export async function applyFaultAction(
     case 'slow-disk':
       return fault({ slowDiskMs: Number(ms) });
     default:
-      throw usage(`'${String(action)}' is nothing that can be done`);
+      throw usage(`unknown action '${String(action)}'`);
   }
 }
 
@@ -91,7 +91,7 @@ export async function setFaults(
   authorization: string,
 ): Promise<void> {
   const { state, address } = cluster.processOf(id);
-  if (state === 'stopped') throw refused(`replica ${id} does not run`);
+  if (state === 'stopped') throw refused(`replica ${id} is not running`);
   if (state === 'paused') throw refused(`replica ${id} is paused`);
   const options = { headers: authorization === '' ? {} : { authorization }, tls: cluster.tls };
   const { status, body } = await httpCall(
@@ -106,7 +106,7 @@ export async function setFaults(
   });
   if (status === 404)
     throw refused(
-      `replica ${id} cannot do this: it listens beyond this machine, or was started by an older kvctl`,
+      `replica ${id} does not support this fault: it listens on a non-loopback address, or was started by an older kvctl`,
     );
   const { message = body.trim() } = fieldsIn(body);
   if (status !== 200) throw refused(`replica ${id}: ${String(message)}`);

@@ -44,7 +44,9 @@ export function etcdPortOf(option: unknown): number | undefined {
   if (option === undefined || option === true) return option && ETCD_PORT;
   const port = Number(option);
   if (Number.isSafeInteger(port) && port >= 1 && port + REPLICAS_MAX <= 65_535) return port;
-  throw usage(`--etcd: ${JSON.stringify(option)} is not a port with room for those of the other replicas`);
+  throw usage(
+    `--etcd: ${JSON.stringify(option)} is not a valid port, or is too high for the ports of the other replicas`,
+  );
 }
 
 /** The layout that the user requests. Omitted fields keep their current value or get their default. */
@@ -96,7 +98,7 @@ export function writeLayout(dir: string, layout: Layout): void {
 export function decideLayout(dir: string, present: Layout | null, requested: LayoutOptions): Layout {
   if (present !== null && requested.replicas !== undefined && requested.replicas !== present.replicas) {
     throw usage(
-      `${dir} holds a cluster of ${present.replicas} replicas, not ${requested.replicas}: leave --replicas out, ` +
+      `${dir} holds a cluster of ${present.replicas} replicas, not ${requested.replicas}: omit --replicas, ` +
         'or choose another --dir, or remove this one',
     );
   }
@@ -106,12 +108,12 @@ export function decideLayout(dir: string, present: Layout | null, requested: Lay
     throw usage(`--replicas: ${replicas} is not a number from 1 to ${REPLICAS_MAX}`);
   }
   if (!Number.isSafeInteger(port) || port < 1 || port + replicas - 1 > 65_535) {
-    throw usage(`--port: ${port} leaves no room for the ports of ${replicas} replicas`);
+    throw usage(`--port: ${port} is out of range for ${replicas} replicas`);
   }
   const flags = requested.flags ?? present?.flags ?? [];
   const joined = present?.joined ?? [];
   if (present?.secure === true && requested.secure === false)
-    throw usage(`${dir} holds a cluster with TLS and tokens: leave --secure out`);
+    throw usage(`${dir} holds a cluster with TLS and tokens: omit --secure`);
   const secure = requested.secure ?? present?.secure ?? false;
   const etcd = requested.etcd ?? present?.etcd ?? 0;
   const sampleLoaded = present?.sampleLoaded ?? false;

@@ -21,11 +21,11 @@ export function changes(before: Snapshot, now: Snapshot, dir = dataDir): string[
     if (old === undefined || (old.state === replica.state && old.pid === replica.pid)) continue;
     if (replica.state === 'stopped')
       lines.push(
-        `replica ${replica.id} ended; start it with: ${clusterCommand(`restart ${replica.id}`, dir)}`,
+        `replica ${replica.id} exited; start it with: ${clusterCommand(`restart ${replica.id}`, dir)}`,
       );
     else if (replica.state === 'paused') lines.push(`replica ${replica.id} is paused`);
-    else if (replica.state === 'cut-off') lines.push(`replica ${replica.id} is cut off from the others`);
-    else lines.push(`replica ${replica.id} runs (pid ${replica.pid})`);
+    else if (replica.state === 'cut-off') lines.push(`replica ${replica.id} is partitioned from the others`);
+    else lines.push(`replica ${replica.id} is running (pid ${replica.pid})`);
   }
   const [oldLeader, leader] = [leaderOf(before.reports), leaderOf(now.reports)];
   if (leader !== oldLeader) lines.push(leader === 0 ? 'no leader' : `leader is replica ${leader}`);

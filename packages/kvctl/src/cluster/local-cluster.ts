@@ -68,10 +68,10 @@ const LOCAL_CLUSTER = 'KVD_LOCAL_CLUSTER';
 const BAD_USAGE = 2;
 
 const EXIT_MEANINGS: Readonly<Record<number, string>> = {
-  [BAD_USAGE]: 'bad usage, or other founding members than its data directory names',
+  [BAD_USAGE]: 'usage error, or the founding members differ from those in its data directory',
   3: 'its data directory belongs to another replica or is locked',
   4: 'its storage failed',
-  5: 'its port is taken',
+  5: 'its port is in use',
   6: 'it was removed from the cluster',
 };
 
@@ -111,7 +111,7 @@ export class LocalCluster {
       // A witness, or a replica that is still founding, has no state in which this would be recorded.
       return needsToken === true || role === 'witness' || role === 'learner';
     });
-    if (!isDone) throw unavailable(`replica ${id} does not ask for tokens yet`);
+    if (!isDone) throw unavailable(`replica ${id} does not require authentication yet`);
   }
 
   /** The replicas that may run. One that was removed from the cluster would exit immediately. */
@@ -204,7 +204,7 @@ export class LocalCluster {
   add(witness: boolean): number {
     const { replicas, port, joined } = this.layout;
     const id = 1 + Math.max(replicas, ...joined.map((each) => each.id));
-    if (port + id - 1 > 65_535) throw refused(`there is no port for replica ${id}`);
+    if (port + id - 1 > 65_535) throw refused(`no port is available for replica ${id}`);
     this.save({ ...this.layout, joined: [...joined, { id, witness }] });
     return id;
   }
@@ -222,7 +222,7 @@ export class LocalCluster {
    */
   async waitReady(id: number, { timeoutMs, isWithStart }: ReadyWait, signal?: AbortSignal): Promise<void> {
     let deadlineMs = performance.now() + timeoutMs;
-    let why = 'no answer yet';
+    let why = 'no response yet';
     let catchUpDeadlineMs = Number.POSITIVE_INFINITY;
     while (!signal?.aborted) {
       if (this.isStopped(id)) throw await this.endedError(id);
@@ -239,13 +239,14 @@ export class LocalCluster {
         const knows = (role === 'learner' || role === 'witness') && clusterId !== '';
         if (knows && this.joinedOf(id) !== undefined) return;
         if (!isWithStart && starting === true) deadlineMs = performance.now() + timeoutMs;
-        why = answer.status === 200 ? 'the cluster is being founded' : answer.body.trim();
+        why = answer.status === 200 ? 'the cluster is being bootstrapped' : answer.body.trim();
       } catch (error) {
         why = error instanceof Error ? error.message : String(error);
         if (!isWithStart && error instanceof HttpError && error.isRefused)
           deadlineMs = performance.now() + timeoutMs;
       }
-      if (performance.now() > deadlineMs) throw unavailable(`replica ${id} runs, but is not ready: ${why}`);
+      if (performance.now() > deadlineMs)
+        throw unavailable(`replica ${id} is running, but is not ready: ${why}`);
       await sleep(POLL_MS);
     }
   }
@@ -267,7 +268,7 @@ export class LocalCluster {
 
   /** Sends a signal. @throws CliError refused when the replica does not run */
   signal(id: number, name: Signal): void {
-    if (!this.trySignal(id, name)) throw refused(`replica ${id} does not run`);
+    if (!this.trySignal(id, name)) throw refused(`replica ${id} is not running`);
   }
 
   /** Returns false when the replica does not run. */
@@ -306,7 +307,7 @@ export class LocalCluster {
   /** Kills a replica and removes its data, as if its disk were lost. It stays down until it is restarted. */
   async wipe(id: number): Promise<void> {
     if (!this.isStopped(id)) await this.kill(id);
-    if (!this.isStopped(id)) throw refused(`replica ${id} runs: kill it before its disk is wiped`);
+    if (!this.isStopped(id)) throw refused(`replica ${id} is running: kill it before wiping its disk`);
     rmSync(this.pathOf(id), { recursive: true, force: true });
   }
 
@@ -349,7 +350,7 @@ export class LocalCluster {
   }
 
   private async checkPort(id: number): Promise<void> {
-    if (!this.isStopped(id)) throw refused(`replica ${id} runs already`);
+    if (!this.isStopped(id)) throw refused(`replica ${id} is already running`);
     const port = this.layout.port + id - 1;
     const isTaken = async (): Promise<boolean> => {
       const error = await whyNotFree(port);
@@ -359,7 +360,7 @@ export class LocalCluster {
       );
     };
     if (!(await until(PORT_FREE_MS, async () => !(await isTaken()), POLL_MS / 5)))
-      throw refused(`replica ${id}: port ${port} is taken by another program; choose another with --port`);
+      throw refused(`replica ${id}: port ${port} is in use by another program; choose another with --port`);
   }
 
   private async waitGone(id: number): Promise<boolean> {
@@ -379,7 +380,7 @@ export class LocalCluster {
       child?.signalCode ??
       (code === null ? 'for an unknown reason' : `exit ${code} (${EXIT_MEANINGS[code] ?? 'failed'})`);
     const tail = this.logTail(id);
-    const message = `replica ${id} ended: ${how}${tail && `; the end of ${this.pathOf(id, '.log')}:\n${tail}`}`;
+    const message = `replica ${id} exited: ${how}${tail && `; the end of ${this.pathOf(id, '.log')}:\n${tail}`}`;
     return code === BAD_USAGE ? usage(message) : unavailable(message);
   }
 

@@ -28,7 +28,7 @@ export function openForStart(dir: string, requested: LayoutOptions): LocalCluste
       refused(`the cluster in ${full} is up ${how} stop it with: ${clusterCommand('down', dir)}`);
     if (layout.port !== present.port)
       throw isUp(`at port ${present.port} (replicas ${running.join(', ')}): to change its port`);
-    if (areAllUp && layout.etcd !== present.etcd) throw isUp('with other ports for etcd:');
+    if (areAllUp && layout.etcd !== present.etcd) throw isUp('with different etcd ports:');
     if (layout.secure !== present.secure) throw isUp('without TLS:');
     if (areAllUp && !isDeepStrictEqual(layout.flags, present.flags))
       throw isUp(

@@ -20,7 +20,7 @@ export interface RunningProcess {
  */
 export function writeProcessFile(file: string, pid: number): void {
   const found = lookUp(pid);
-  if (found === null) throw new Error(`process ${pid} ended at once`);
+  if (found === null) throw new Error(`process ${pid} exited immediately`);
   writeFileSync(file, `${JSON.stringify({ pid, startTime: found.startTime })}\n`);
 }
 
@@ -50,7 +50,7 @@ export function takeOwnership(dir: string): () => void {
   const file = path.join(dir, 'start.pid');
   const owner = readProcessFile(file);
   if (owner !== null && owner.pid !== process.pid) {
-    throw refused(`the cluster in ${dir} is already up: npm start runs as process ${owner.pid}`);
+    throw refused(`the cluster in ${dir} is already up: npm start is running as process ${owner.pid}`);
   }
   writeProcessFile(file, process.pid);
   return () => removeProcessFile(file);

@@ -14,24 +14,21 @@ import { stopwatch, withProgress } from '../io/progress.js';
 import { requireReplicaPlatform } from '../platform.js';
 import { Stop } from '../stop.js';
 
-const directory = text('the folder of the archive');
+const directory = text('the archive directory');
 
 function ageOf(given: string): number {
   if (parseSpanMs(given) > 0 && !given.endsWith('s')) return parseSpanMs(given);
-  throw usage(`--keep: '${given}' is no time such as 30d, 12h or 90m`);
+  throw usage(`--keep: expected a duration such as 30d, 12h or 90m, got '${given}'`);
 }
 
 export const ARCHIVE: CommandRows = {
   'archive run <directory>': command({
-    about: 'keep the archive up to date until it is stopped',
+    about: 'archive the cluster continuously until stopped',
     uses: CONNECTS,
     has: {
       directory,
-      keep: read('forget what is older, such as 30d, 12h or 90m [nothing]', ageOf),
-      metrics: read(
-        'tell Prometheus how the archive does, on this PORT of this machine, or on HOST:PORT',
-        parseMetricsAddress,
-      ),
+      keep: read('retention period, such as 30d, 12h or 90m [forever]', ageOf),
+      metrics: read('serve Prometheus metrics on this loopback PORT, or on HOST:PORT', parseMetricsAddress),
     },
     run: (context, { directory: where, keep = Number.POSITIVE_INFINITY, metrics }) =>
       withStore(async (store) => {
@@ -64,7 +61,7 @@ export const ARCHIVE: CommandRows = {
   }),
 
   'archive status <directory>': command({
-    about: 'show which moments can be brought back',
+    about: 'show the time ranges that can be restored',
     uses: [],
     has: { directory },
     run: (context, args) =>
@@ -74,7 +71,7 @@ export const ARCHIVE: CommandRows = {
   }),
 
   'archive check <directory>': command({
-    about: 'read all of it, and show what is damaged or missing',
+    about: 'verify the archive; list damaged or missing files',
     uses: [],
     has: { directory },
     run: (context, args) =>
@@ -88,14 +85,12 @@ export const ARCHIVE: CommandRows = {
   }),
 
   'archive restore <directory>': command({
-    about: 'make a new cluster as the old one was at a moment',
+    about: 'create a new cluster from a point in time',
     uses: [],
     has: {
       directory,
-      at: at(
-        'as it was at this time, such as 2026-01-31T12:00:00Z; without the Z it is local [the newest moment]',
-      ),
-      revision: number('as it was right after this revision'),
+      at: at('restore to this time, such as 2026-01-31T12:00:00Z; local time without the Z [the latest]'),
+      revision: number('restore to this revision'),
       ...NEW_CLUSTER,
       scratch,
     },
@@ -114,8 +109,8 @@ export const ARCHIVE: CommandRows = {
           const archive = { clusterId, slot, revision: was, changed: timeOf(changedMs), comparedThrough };
           const compared =
             comparedThrough >= slot
-              ? 'the same as the replicas had'
-              : `compared with the replicas' up to slot ${comparedThrough} of ${slot}`;
+              ? "verified against the replicas' state"
+              : `verified against the replicas' state up to slot ${comparedThrough} of ${slot}`;
           await printRestored(context, cluster, { archive, ms }, [
             `restored ${cluster.keys} keys as of ${pointInTimeText(was, changedMs, atMs)}`,
             `${compared}, in ${time}`,
@@ -156,11 +151,11 @@ async function show(
     });
   const lines = [
     (await import('../io/fitted-table.js')).fieldsTable(fields),
-    ...(last === undefined ? ['nothing can be brought back before archive run has taken a base'] : []),
+    ...(last === undefined ? ['nothing can be restored until archive run has taken a base snapshot'] : []),
     ...gaps.map(({ from, to, afterRevision, beforeRevision }) =>
       beforeRevision === null
-        ? `GAP: nothing after ${from} can be brought back (after revision ${afterRevision}) before archive run has taken a new base`
-        : `GAP: nothing between ${from} and ${to} can be brought back (after revision ${afterRevision}, before ${beforeRevision})`,
+        ? `GAP: nothing after ${from} can be restored (after revision ${afterRevision}) until archive run has taken a new base snapshot`
+        : `GAP: nothing between ${from} and ${to} can be restored (after revision ${afterRevision}, before ${beforeRevision})`,
     ),
     ...damages.map(({ name, reason }) => `DAMAGED: ${name}: ${reason.replace(`${name}: `, '')}`),
   ];

@@ -36,42 +36,52 @@ const limit = (
 const name = text('the name of the token, which the history shows');
 const rights = {
   name,
-  read: several("let it read the keys with this prefix; '' is every key"),
-  write: several('let it read and change the keys with this prefix'),
-  'write-only': several('let it change the keys with this prefix, but not read them'),
-  range: several("let it read, write or write-only the keys from one to before another; '' is for no end", 3),
-  role: several('let it do what this role may, as made by etcdctl role; kvd-backup may take backups'),
-  admin: flag('let it do everything'),
-  ttl: maybe('end it after this time, as 90d'),
-  rate: limit('let it ask this often a second', (given, flag) => wholeNumber(flag, given, 1, TOKEN_RATE_MAX)),
-  'rate-bytes': limit('let it write this much a second, as 5MB', sizeOf),
-  'max-keys': limit('let it have this many keys', (given, flag) => wholeNumber(flag, given, 1, NUMBER_MAX)),
-  'max-bytes': limit('let its keys and their values take this much, as 1GB', sizeOf),
+  read: several("grant read access to this prefix; '' is every key"),
+  write: several('grant read and write access to this prefix'),
+  'write-only': several('grant write-only access to this prefix'),
+  range: several(
+    "grant access to a key range: read, write or write-only, the first key, and the exclusive end ('' for none)",
+    3,
+  ),
+  role: several(
+    'grant the permissions of this role, as created by etcdctl role; kvd-backup may take backups',
+  ),
+  admin: flag('grant all permissions'),
+  ttl: maybe('expire the token after this duration, such as 90d'),
+  rate: limit('rate limit in requests per second', (given, flag) =>
+    wholeNumber(flag, given, 1, TOKEN_RATE_MAX),
+  ),
+  'rate-bytes': limit('rate limit in bytes written per second, such as 5MB', sizeOf),
+  'max-keys': limit('quota on the number of keys', (given, flag) => wholeNumber(flag, given, 1, NUMBER_MAX)),
+  'max-bytes': limit('quota on the size of keys and values, such as 1GB', sizeOf),
 };
 
 export const ACCESS: CommandRows = {
   'auth enable': command({
-    about: 'turn rights on, and print a token for an admin',
+    about: 'enable authentication and print an admin token',
     uses: CONNECTS,
     run: async (context) => {
       await issueToken(context, 'admin', (id) => ({ enable: { name: 'admin', id } }));
       context.out.advise(
-        'kvctl: rights are on. Keep this token: it may do everything, and is not shown again',
+        'kvctl: authentication is enabled. Save this token: it has all permissions, and is not shown again',
       );
     },
   }),
 
   'auth disable': command({
-    about: 'turn rights off; the tokens stay',
+    about: 'disable authentication; tokens are kept',
     uses: CONNECTS,
     run: async (context) => {
       await changeAuth(context, { disable: true });
-      await context.out.result({ enabled: false }, 'rights are off: everybody may do everything');
+      await context.out.result(
+        { enabled: false },
+        'authentication is disabled: every client has full access',
+      );
     },
   }),
 
   'auth recover': command({
-    about: 'give the token admin another secret, as the owner of a replica',
+    about: "reset the admin token through a replica's data directory",
     uses: ['timeout'],
     has: { data: text('the data directory of a replica that runs on this machine') },
     run: async (context, { data }) => {
@@ -82,7 +92,7 @@ export const ACCESS: CommandRows = {
   }),
 
   'auth status': command({
-    about: 'say whether rights are on, and whose token this is',
+    about: "show whether authentication is enabled, and the token's name",
     uses: CONNECTS,
     run: async (context) => {
       const status = await fetchAuthStatus(context);
@@ -90,12 +100,15 @@ export const ACCESS: CommandRows = {
         typeof status['name'] === 'string'
           ? `, and this token is ${status['name']}${limitsText(status)}`
           : '';
-      await context.out.result(status, `rights are ${status['enabled'] === true ? 'on' : 'off'}${who}`);
+      await context.out.result(
+        status,
+        `authentication is ${status['enabled'] === true ? 'enabled' : 'disabled'}${who}`,
+      );
     },
   }),
 
   'token create <name>': command({
-    about: 'make a token, and print it once',
+    about: 'create a token and print it once',
     uses: CONNECTS,
     has: rights,
     run: async (context, args) => {
@@ -105,7 +118,7 @@ export const ACCESS: CommandRows = {
   }),
 
   'token update <name>': command({
-    about: 'give a token exactly these rights, or other limits; its secret stays',
+    about: "replace a token's permissions, or change its limits; the secret is kept",
     uses: CONNECTS,
     has: rights,
     // The expiry and limits are kept unless they are given. The permissions are kept if only limits are given.
@@ -115,7 +128,7 @@ export const ACCESS: CommandRows = {
       const keepsPermissions =
         !hasPermissions(args) && (rate ?? rateBytes ?? maxKeys ?? maxBytes) !== undefined;
       await changeAuth(context, { update: { ...(!keepsPermissions && permissionsIn(args)), ...limits } });
-      const said = keepsPermissions ? 'these limits now, and the rights that it had' : 'these rights now';
+      const said = keepsPermissions ? 'new limits; its permissions are unchanged' : 'new permissions';
       await context.out.result({ name: args.name, updated: true }, `${args.name} has ${said}`);
     },
   }),
@@ -130,14 +143,14 @@ export const ACCESS: CommandRows = {
   }),
 
   'token rotate <name>': command({
-    about: 'give a token another secret, and print it once',
+    about: "replace a token's secret and print it once",
     uses: CONNECTS,
     has: { name },
     run: (context, { name }) => issueToken(context, name, (id) => ({ rotate: { name, id } })),
   }),
 
   'token revoke <name>': command({
-    about: 'end a token, at once and everywhere',
+    about: 'revoke a token immediately on all replicas',
     uses: CONNECTS,
     has: { name },
     run: async (context, { name }) => {
@@ -159,12 +172,12 @@ function permissionsIn(args: Args<typeof rights>): JsonFields {
     const [access = '', from = '', to = ''] = range.slice(at, at + 3);
     if (!['read', 'write', 'write-only'].includes(access))
       throw usage(
-        `--range ${access}: it begins with read, write or write-only, then the first key and the end`,
+        `--range ${access}: expected read, write or write-only, followed by the first key and the end of the range`,
       );
     ranges.push({ access, from, to });
   }
   if (!hasPermissions(args))
-    throw usage('a token needs --read, --write, --role or --admin, or it may do nothing');
+    throw usage('a token needs --read, --write, --role or --admin, or it has no permissions');
   return {
     admin,
     read: args.read,
@@ -181,7 +194,7 @@ function hasPermissions(args: Args<typeof rights>): boolean {
 /** The name and limits of the token, in the format of /v1/auth. */
 function limitsIn({ name, ttl, rate, rateBytes, maxKeys, maxBytes }: Args<typeof rights>): JsonFields {
   if (ttl !== undefined && parseSpanMs(ttl) === 0)
-    throw usage(`--ttl: '${ttl}' is no time; 90d, 12h, 30m and 60s are`);
+    throw usage(`--ttl: expected a duration such as 90d, 12h, 30m or 60s, got '${ttl}'`);
   return { name, ends: ttl && Date.now() + parseSpanMs(ttl), rate, rateBytes, maxKeys, maxBytes };
 }
 
@@ -224,8 +237,8 @@ function limitsText(token: JsonFields): string {
   const parts = [
     (keys > 0 || maxKeys) && `keys ${keys}${maxKeys ? ` of ${maxKeys}` : ''}`,
     (keys > 0 || maxBytes) && `size ${sizeText(bytes)}${maxBytes ? ` of ${sizeText(maxBytes)}` : ''}`,
-    rate && `at most ${rate} requests a second`,
-    rateBytes && `at most ${sizeText(rateBytes)} a second`,
+    rate && `at most ${rate} requests per second`,
+    rateBytes && `at most ${sizeText(rateBytes)} per second`,
   ].filter(Boolean);
   return parts.length === 0 ? '' : `  ${parts.join(', ')}`;
 }

@@ -37,18 +37,19 @@ export function toSetting(args: BenchArgs): BenchSetting {
     args.inFlight ?? Math.max(connections, rate === undefined ? IN_FLIGHT.closed : IN_FLIGHT.open);
   const valueBytes = args.valueSize ?? workload.valueBytes;
   const watchers = args.workload === 'watch' ? (args.watchers ?? 1) : 0;
-  if (args.reads !== undefined && args.workload !== 'mixed') throw usage('--reads goes with mixed only');
+  if (args.reads !== undefined && args.workload !== 'mixed')
+    throw usage('--reads can only be used with the mixed workload');
   if (args.watchers !== undefined && args.workload !== 'watch')
-    throw usage('--watchers goes with watch only');
+    throw usage('--watchers can only be used with the watch workload');
   if (inFlight < connections)
     throw usage(
-      `--in-flight counts all connections together: ${inFlight} leaves some of ${connections} nothing to do`,
+      `--in-flight is the total across all connections: ${inFlight} leaves some of the ${connections} idle`,
     );
-  if (args.workload === 'txn' && keys < 2) throw usage('--keys: a transaction of txn takes 2');
+  if (args.workload === 'txn' && keys < 2) throw usage('--keys: the txn workload needs at least 2');
   if (watchers > 0 && valueBytes < STAMP_BYTES)
-    throw usage(`--value-size: values of watch say when they were put, in ${STAMP_BYTES} bytes`);
+    throw usage(`--value-size: the watch workload needs ${STAMP_BYTES} bytes for a timestamp`);
   if (watchers > connections * WATCHES_PER_CONNECTION_MAX)
-    throw usage(`--watchers: at most ${WATCHES_PER_CONNECTION_MAX} on a connection`);
+    throw usage(`--watchers: at most ${WATCHES_PER_CONNECTION_MAX} per connection`);
   if (valueBytes > VALUE_BYTES_MAX) throw usage(`--value-size: at most ${VALUE_BYTES_MAX} bytes`);
   checkWritten(workload, Math.ceil(inFlight / connections), valueBytes);
   return {

@@ -50,7 +50,7 @@ export async function bench(context: Context, args: BenchArgs): Promise<ExitCode
       await run.remove().catch((error: unknown) => {
         const { code, message } = describeError(error);
         context.out.note(
-          `kvctl: not all keys were removed (${code}: ${message}); do it with: kvctl del --prefix ${prefix}`,
+          `kvctl: not all keys were removed (${code}: ${message}); remove them with: kvctl del --prefix ${prefix}`,
         );
         exitCode = EXIT.unavailable;
       });

@@ -26,12 +26,7 @@ const FILE_BYTES_MAX = 1024 * 1024;
 const ADDRESS = /^(?:https:\/\/)?([^/]+:\d{1,5})\/?$/;
 
 const dir = text('the directory of the CA (required)');
-const days = numberOr(
-  `let certificates end after this many days, at most ${DAYS_MAX} [${DAYS_MAX}]`,
-  DAYS_MAX,
-  1,
-  DAYS_MAX,
-);
+const days = numberOr(`validity period in days, at most ${DAYS_MAX} [${DAYS_MAX}]`, DAYS_MAX, 1, DAYS_MAX);
 
 /** A repeatable option with comma-separated names. */
 const names = <T>(
@@ -51,35 +46,33 @@ const names = <T>(
 
 export const CERT: CommandRows = {
   'cert create': command({
-    about: 'make certificates of a CA, which is made at the first time',
+    about: 'issue certificates, creating the CA if needed',
     uses: [],
     has: {
       dir,
-      hosts: names('make one for each of these replicas: names or addresses, a,b,127.0.0.1', parseHost),
-      also: names('more names that each of the hosts has, as localhost,127.0.0.1', parseHost),
-      client: names('make one for a client of this name', parseClient),
+      hosts: names('issue a certificate for each of these replica hosts, such as a,b,127.0.0.1', parseHost),
+      also: names('additional names for every host, such as localhost,127.0.0.1', parseHost),
+      client: names('issue a client certificate with this name', parseClient),
       days,
       overwrite: flag('replace certificates and keys that exist; never those of the CA'),
     },
     // Creates only what is missing. A key without a certificate, as a crash may leave behind, gets one.
     run: async ({ out }, { dir, days, overwrite, hosts = [], also = [], client = [] }) => {
-      if (hosts.length + client.length === 0)
-        throw usage('say for whom: --hosts a,b,127.0.0.1 or --client NAME');
-      if (hosts.length === 0 && also.length > 0)
-        throw usage('--also does nothing here: there are no --hosts');
+      if (hosts.length + client.length === 0) throw usage('specify --hosts a,b,127.0.0.1 or --client NAME');
+      if (hosts.length === 0 && also.length > 0) throw usage('--also has no effect: there are no --hosts');
       const owners = [...hosts.map(({ typed }) => typed), ...client];
       checkFileNames(owners);
       const files = new CertificateFiles(dir);
       const present = overwrite ? [] : owners.filter((name) => files.hasCertificate(name));
       const there = present.map((name) => files.certificateFile(name)).join(', ');
       if (present.length === owners.length)
-        throw refused(`there already: ${there}; --overwrite makes new ones`);
+        throw refused(`already present: ${there}; use --overwrite to replace`);
       makeDirectory(dir);
       const life = { nowMs: Date.now(), days };
       const isNew = !files.hasCertificate(CA);
       const authority = await (isNew ? files.createAuthority(life.nowMs) : files.openAuthority());
       if (authority.endMs <= life.nowMs)
-        throw refused(`the CA in ${dir} has ended; kvctl cert renew --dir ${dir} renews it`);
+        throw refused(`the CA in ${dir} has expired; kvctl cert renew --dir ${dir} renews it`);
       const print = certificatePrinter(out, files, life.nowMs);
       await print(CA, isNew);
       for (const [index, name] of owners.entries()) {
@@ -96,11 +89,11 @@ export const CERT: CommandRows = {
         }
         await print(name, isMissing);
       }
-      if (there !== '') out.advise(`left as they are: ${there}`);
+      if (there !== '') out.advise(`left unchanged: ${there}`);
       out.advise('Each replica needs ca.pem and its own two files, each client at least ca.pem.');
-      out.advise(`Keep ${files.keyFile(CA)} secret and off those machines: it makes certificates.`);
+      out.advise(`Keep ${files.keyFile(CA)} secret and off those machines: it can issue certificates.`);
       if (authority.isDueForRenewal(life.nowMs))
-        out.advise(`The CA will end. kvctl cert renew --dir ${dir} renews it, too.`);
+        out.advise(`The CA expires within two years. kvctl cert renew --dir ${dir} renews it, too.`);
     },
   }),
 
@@ -117,14 +110,15 @@ export const CERT: CommandRows = {
       const isDue = old.isDueForRenewal(nowMs);
       const isRenewed = isDue && old.isSelfSigned;
       const authority = isRenewed ? await old.renewed(nowMs) : old;
-      if (authority.endMs <= nowMs) throw refused(`the CA in ${dir} has ended, and its own CA must renew it`);
+      if (authority.endMs <= nowMs)
+        throw refused(`the CA in ${dir} has expired, and must be renewed by the CA that issued it`);
       const print = certificatePrinter(out, files, nowMs);
       if (isRenewed) await files.replaceCertificate(CA, authority.certificate);
       await print(CA, isRenewed);
       for (const name of owners) {
         const certificate = files.readCertificate(name);
         if (certificate === null || !old.hasIssued(certificate)) {
-          out.advise(`left as it is, since it is not of this CA: ${files.certificateFile(name)}`);
+          out.advise(`skipped, because it was not issued by this CA: ${files.certificateFile(name)}`);
           continue;
         }
         const key = files.readKey(name);
@@ -138,17 +132,18 @@ export const CERT: CommandRows = {
       out.advise('Replace the files where they are used. The keys are the same, and kvd needs no restart.');
       if (isRenewed)
         out.advise(
-          `The CA is renewed, too: give all replicas and clients the new ca.pem. The end of the old one: ${endText(certificateInfoOf(old.certificate, nowMs), nowMs)}.`,
+          `The CA was also renewed: give all replicas and clients the new ca.pem. Expiry of the old one: ${endText(certificateInfoOf(old.certificate, nowMs), nowMs)}.`,
         );
-      else if (isDue) out.advise('The CA will end, and its own CA must renew it.');
+      else if (isDue)
+        out.advise('The CA expires within two years, and must be renewed by the CA that issued it.');
     },
   }),
 
   'cert show <certificate>': command({
-    about: 'show for whom a certificate is, and until when',
+    about: "show a certificate's subject, issuer and expiry",
     uses: ['timeout'],
     has: { certificate: text('a file, or HOST:PORT of a replica; - reads it from stdin') },
-    more: 'Exits with 1 when the certificate has ended, or is not valid yet.',
+    more: 'Exits with 1 when the certificate has expired, or is not valid yet.',
     run: async (context, { certificate }) => {
       const [, address] = (!existsSync(certificate) && ADDRESS.exec(certificate)) || [];
       const shown =
@@ -160,12 +155,13 @@ export const CERT: CommandRows = {
         areValid &&= facts.valid;
         const isNamed = address && namesHost(each, hostOf(address));
         const lines = [
-          `for    ${ownerText(facts)}`,
-          `from   ${facts.issuer}`,
-          `until  ${endText(facts, nowMs)}`,
+          `subject  ${ownerText(facts)}`,
+          `issuer   ${facts.issuer}`,
+          `expires  ${endText(facts, nowMs)}`,
         ];
         if (index > 0) lines.unshift('');
-        if (isNamed === false) lines.push(`note   clients refuse it at ${address}, which it does not name`);
+        if (isNamed === false)
+          lines.push(`note     clients reject it at ${address}, because it is not valid for that host`);
         await context.out.result({ address, ...facts, namesHost: isNamed }, lines.join('\n'));
       }
       return areValid ? EXIT.done : EXIT.negative;
@@ -179,8 +175,8 @@ function checkFileNames(owners: readonly string[]): void {
   for (const name of owners) {
     // Some file systems are case-insensitive.
     const file = name.toLowerCase();
-    if (file === CA) throw usage(`'${name}' would have the files of the CA; choose another name`);
-    if (seen.has(file)) throw usage(`'${name}' is there twice, and each name has its own files`);
+    if (file === CA) throw usage(`'${name}' would overwrite the files of the CA; choose another name`);
+    if (seen.has(file)) throw usage(`'${name}' is listed twice, but each name needs its own files`);
     seen.add(file);
   }
 }
@@ -206,7 +202,7 @@ async function fromFile(file: string): Promise<readonly X509Certificate[]> {
   try {
     return pems.length > 0 ? pems.map((pem) => new X509Certificate(pem)) : [new X509Certificate(bytes)];
   } catch {
-    const what = / PRIVATE KEY-----/.test(text) ? 'a key, and no certificate' : 'no certificate';
+    const what = / PRIVATE KEY-----/.test(text) ? 'a key, but no certificate' : 'no certificate';
     throw refused(`${nameOf(file)} holds ${what}`);
   }
 }
@@ -226,15 +222,15 @@ async function fromReplica(address: string, { timeoutMs }: Context): Promise<X50
   try {
     await once(socket, 'secureConnect', { signal });
     const certificate = socket.getPeerX509Certificate();
-    if (certificate === undefined) throw new Error('it showed none');
+    if (certificate === undefined) throw new Error('the handshake included none');
     return certificate;
   } catch (error) {
-    if (signal.aborted) throw unavailable(`${address} did not answer within ${timeoutMs} ms`);
+    if (signal.aborted) throw unavailable(`${address} did not respond within ${timeoutMs} ms`);
     if (!isConnected) throw unavailable(`${address}: ${whyNot(error as Error)}`);
     throw new CliError(
       EXIT.negative,
       'KVCTL_NO_CERTIFICATE',
-      `${address} has no certificate to show: ${whyNone(error as Error)}`,
+      `${address} presented no certificate: ${whyNone(error as Error)}`,
     );
   } finally {
     socket.destroy();
@@ -250,12 +246,12 @@ function whyNone({ code, message, reason }: NodeJS.ErrnoException & { reason?: s
 }
 
 function whyNot({ code, message }: NodeJS.ErrnoException): string {
-  if (code === 'ECONNREFUSED') return 'nothing listens there';
+  if (code === 'ECONNREFUSED') return 'nothing is listening there';
   return code === 'ENOTFOUND' ? 'there is no such host' : message;
 }
 
 /** @throws CliError usage when it is not HOST:PORT */
 function hostOf(address: string): string {
-  if (!URL.canParse(`https://${address}`)) throw usage(`'${address}' is not a file, and not HOST:PORT`);
+  if (!URL.canParse(`https://${address}`)) throw usage(`'${address}' is neither a file nor HOST:PORT`);
   return new URL(`https://${address}`).hostname.replace(/^\[(.+)\]$/, '$1');
 }

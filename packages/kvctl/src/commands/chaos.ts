@@ -14,10 +14,10 @@ const replica = (describe: string): OptionKind<number | undefined> => number(des
 
 export const CHAOS: CommandRows = {
   'chaos show': command({
-    about: 'show the settings',
+    about: 'show the fault injection settings',
     uses: CONNECTS,
     isDefault: true,
-    has: { replica: replica('show those of this replica [all replicas]') },
+    has: { replica: replica('show only this replica [all replicas]') },
     run: async (context, { replica: id }) => {
       const reports = id === undefined ? await context.replicas() : [await replicaOf(context, id)];
       for (const report of reports) {
@@ -29,12 +29,12 @@ export const CHAOS: CommandRows = {
   }),
 
   'chaos set': command({
-    about: 'change settings of a replica',
+    about: "change a replica's fault injection settings",
     uses: CONNECTS,
     has: {
       replica: replica('change this replica (required)'),
-      'fail-rate': fraction('fail with this probability at each try, 0 to 1'),
-      'interval-ms': number('try to fail every so many ms', 10, HOUR_MS),
+      'fail-rate': fraction('probability of a failure in each interval, 0 to 1'),
+      'interval-ms': number('length of an interval in ms', 10, HOUR_MS),
       'down-ms': number('keep a role down for this many ms', 1, HOUR_MS),
       roles: maybe('choose which roles fail: a list of acceptor, learner, proposer'),
       off: flag('stop the failures'),
@@ -42,10 +42,10 @@ export const CHAOS: CommandRows = {
     more: 'Settings that are not given stay as they are.',
     run: async (context, { replica: id, off, failRate, intervalMs, downMs, roles: typed }) => {
       if (id === undefined) throw usage('chaos set needs --replica N, one replica at a time');
-      if (off && failRate !== undefined) throw usage('--off and --fail-rate exclude each other');
+      if (off && failRate !== undefined) throw usage('--off and --fail-rate are mutually exclusive');
       const roles = typed?.split(',').map((role) => role.trim());
       const unknown = roles?.find((role) => !ROLES.some((known) => known === role));
-      if (unknown !== undefined) throw usage(`--roles: '${unknown}' is none of ${ROLES.join(', ')}`);
+      if (unknown !== undefined) throw usage(`--roles: '${unknown}' is not one of ${ROLES.join(', ')}`);
       const change = defined({
         failRate: off ? 0 : failRate,
         intervalMs,
@@ -58,13 +58,13 @@ export const CHAOS: CommandRows = {
   }),
 
   'chaos campaign': command({
-    about: 'make a replica compete for leadership now',
+    about: 'make a replica start an election now',
     uses: CONNECTS,
     has: { replica: replica('choose the replica (required)') },
     run: async (context, { replica: id }) => {
       if (id === undefined) throw usage('chaos campaign needs --replica N');
       await call(context, await replicaOf(context, id), 'POST', '/v1/chaos/campaign');
-      await context.out.result({ id, campaign: true }, `replica ${id} campaigns`);
+      await context.out.result({ id, campaign: true }, `replica ${id} is campaigning`);
     },
   }),
 };

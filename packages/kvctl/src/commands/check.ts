@@ -78,7 +78,7 @@ function whyNoJson(error: unknown, text: string, line: number): unknown {
     return error;
   } catch (cause) {
     if (!(cause instanceof JsonError)) return error;
-    const why = `not JSON, one operation a line: column ${cause.column}: ${cause.why}`;
+    const why = `not JSON with one operation per line: column ${cause.column}: ${cause.why}`;
     return new HistoryError(error.code, why, line);
   }
 }

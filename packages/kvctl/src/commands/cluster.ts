@@ -27,18 +27,19 @@ const dir: OptionKind<string> = {
     requiresArg: true,
   }),
 };
-const replica = readOr('the number of the replica, or leader', undefined, (given): WhichReplica => {
+const replica = readOr('the id of the replica, or leader', undefined, (given): WhichReplica => {
   if (given === 'leader') return given;
   if (/^\d+$/.test(given)) return wholeNumber('replica', given, 1, REPLICA_ID_MAX);
-  throw usage(`'${given}' is no replica: give its number, or leader`);
+  throw usage(`invalid replica '${given}': expected its id, or leader`);
 });
 const role = oneOf(ROLES, `one of ${ROLES.join(', ')}`);
 
-/** The state of a replica before an action that undoes another one, and (below) its state after a signal. */
+/** The state of a replica before an action that undoes another one. */
 const STATE_BEFORE: Readonly<Record<string, ReplicaProcess['state']>> = {
   resume: 'paused',
   reconnect: 'cut-off',
 };
+/** The state of a replica after an action that sends a signal. */
 const STATE_AFTER: typeof STATE_BEFORE = { pause: 'paused', resume: 'running' };
 
 /** Builds the table row of a command that applies `action` to one replica. */
@@ -71,17 +72,21 @@ export const CLUSTER: CommandRows = {
     has: {
       dir,
       replicas: number('create this many replicas, 1 to 9, at the first start [5]', 1, 9),
-      port: number('give replica 1 this port; the others follow [15000]', 1, 65_535),
+      port: number('port of replica 1; the others use the following ports [15000]', 1, 65_535),
       secure: {
-        yargs: () => ({ type: 'boolean', describe: 'use TLS and tokens, whose files are beside the data' }),
+        yargs: () => ({
+          type: 'boolean',
+          describe: 'enable TLS and authentication; the secrets are stored next to the data',
+        }),
       } as OptionKind<boolean | undefined>,
       etcd: {
         yargs: () => ({
-          describe: 'serve the etcd API, on this port for replica 1; the others follow [2379]',
+          describe:
+            'serve the etcd API, on this port for replica 1 and the following ports for the others [2379]',
         }),
       },
     },
-    more: 'Options after -- are given to every kvd, now and at later starts.',
+    more: 'Options after -- are passed to every kvd, now and at later starts.',
     run: async (context, { dir, replicas, port, secure, etcd }, { kvdFlags: flags }) => {
       const cluster = openForStart(dir, { replicas, port, secure, etcd: etcdPortOf(etcd), flags });
       const stopped = cluster.idsOf('stopped');
@@ -89,9 +94,9 @@ export const CLUSTER: CommandRows = {
         const [paused] = cluster.idsOf('paused');
         if (paused !== undefined)
           throw refused(
-            `replica ${paused} is paused: let it go on with: ${clusterCommand(`resume ${paused}`, dir)}`,
+            `replica ${paused} is paused: resume it with: ${clusterCommand(`resume ${paused}`, dir)}`,
           );
-        context.out.note(`the cluster in ${cluster.dir} is up already`);
+        context.out.note(`the cluster in ${cluster.dir} is already up`);
         for (const each of cluster.processes()) await printProcess(context, each);
         return;
       }
@@ -99,7 +104,9 @@ export const CLUSTER: CommandRows = {
       await cluster.secure();
       for (const id of stopped) await printProcess(context, cluster.processOf(id));
       if (cluster.secrets !== null)
-        context.out.advise(`TLS and tokens are on; kvctl gets in with ${cluster.secrets.kvctlFlags}`);
+        context.out.advise(
+          `TLS and authentication are enabled; run kvctl with ${cluster.secrets.kvctlFlags}`,
+        );
     },
   }),
 
@@ -110,7 +117,7 @@ export const CLUSTER: CommandRows = {
     run: async (context, { dir }) => {
       const cluster = openExisting(dir);
       for (const id of await cluster.stopAll())
-        context.out.note(`kvctl: replica ${id} did not stop when asked and was killed`);
+        context.out.note(`kvctl: replica ${id} did not exit after SIGTERM and was killed`);
       for (const each of cluster.processes()) await printProcess(context, each);
     },
   }),
@@ -119,7 +126,7 @@ export const CLUSTER: CommandRows = {
     about: 'show the processes of the cluster',
     uses: ['timeout'],
     has: { dir },
-    more: 'Exits with 1 when a replica does not run.',
+    more: 'Exits with 1 when a replica is not running.',
     run: async (context, { dir }) => {
       const cluster = openExisting(dir);
       const processes = cluster.processes();
@@ -137,8 +144,8 @@ export const CLUSTER: CommandRows = {
     },
   }),
   'cluster kill <replica>': onReplica('kill', 'kill a replica (kill -9)'),
-  'cluster pause <replica>': onReplica('pause', 'freeze a replica (SIGSTOP)'),
-  'cluster resume <replica>': onReplica('resume', 'let a frozen replica go on'),
+  'cluster pause <replica>': onReplica('pause', 'suspend a replica (SIGSTOP)'),
+  'cluster resume <replica>': onReplica('resume', 'resume a suspended replica (SIGCONT)'),
   'cluster restart <replica>': command({
     about: 'restart a replica',
     uses: ['timeout'],
@@ -166,26 +173,26 @@ export const CLUSTER: CommandRows = {
       const leader = new MembersClient(addresses, context.timeoutMs, cluster.tls);
       await start(context, cluster, [id]);
       if (!(await until(READY_MS, async () => (await leader.ask()).waiting.some((each) => each.id === id))))
-        throw unavailable(`replica ${id} runs, but the leader has not heard of it`);
+        throw unavailable(`replica ${id} is running, but has not contacted the leader`);
       // The endpoints of this command may belong to another cluster.
       const endpoints = context.endpoints.some((known) => addresses.includes(known))
         ? ''
         : ` -e ${addresses[0]}`;
-      context.out.note(`replica ${id} runs; make it a member with: kvctl member add ${id}${endpoints}`);
+      context.out.note(`replica ${id} is running; make it a member with: kvctl member add ${id}${endpoints}`);
       await printProcess(context, cluster.processOf(id));
     },
   }),
   'cluster wipe <replica>': onReplica('wipe', 'kill a replica and remove its data'),
-  'cluster cut-off <replica>': onReplica('cut-off', 'cut a replica off from the others'),
-  'cluster reconnect <replica>': onReplica('reconnect', 'connect it with the others again'),
-  'cluster kill-role <replica> <role>': onReplica('kill-role', 'let a role of a replica fail', { role }),
-  'cluster restore-role <replica> <role>': onReplica('restore-role', 'bring the role back', { role }),
-  'cluster slow-disk <replica> <ms>': onReplica('slow-disk', 'let each write of a replica take longer', {
-    ms: readOr('add so many ms; 0 ends it', undefined, (ms) => wholeNumber('ms', ms, 0, SLOW_MS_MAX)),
+  'cluster cut-off <replica>': onReplica('cut-off', 'partition a replica from the others'),
+  'cluster reconnect <replica>': onReplica('reconnect', 'reconnect a partitioned replica'),
+  'cluster kill-role <replica> <role>': onReplica('kill-role', 'stop one Paxos role of a replica', { role }),
+  'cluster restore-role <replica> <role>': onReplica('restore-role', 'restart a stopped role', { role }),
+  'cluster slow-disk <replica> <ms>': onReplica('slow-disk', 'delay every disk write of a replica', {
+    ms: readOr('the delay in ms; 0 removes it', undefined, (ms) => wholeNumber('ms', ms, 0, SLOW_MS_MAX)),
   }),
 
   'cluster control': command({
-    about: 'do what lines of JSON on stdin ask for, for the console',
+    about: 'execute JSON requests from stdin (used by the console)',
     uses: [],
     has: { dir },
     run: async (context, { dir }) => (await import('./control.js')).clusterControl(context, dir),

@@ -113,10 +113,10 @@ async function cutLinks(
   authorization: string,
 ): Promise<void> {
   const ids = sides.flat().map((id) => cluster.check(id));
-  if (new Set(ids).size < ids.length) throw usage('a replica can only be on one side of a cut');
+  if (new Set(ids).size < ids.length) throw usage('a replica can only be on one side of a partition');
   // If one end of a link is not running, the link is severed at the other end only.
   const able = cluster.idsOf('running', 'cut-off').filter((id) => ids.includes(id));
-  if (able.length === 0) throw refused('none of these replicas runs');
+  if (able.length === 0) throw refused('none of these replicas is running');
   const ms = seconds * 1000;
   const untilMs = Date.now() + ms;
   const othersOf = (id: number): number[] => sides.filter((side) => !side.includes(id)).flat();

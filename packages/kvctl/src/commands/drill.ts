@@ -44,7 +44,7 @@ const NAME_WIDTH = Math.max(...DRILLS.map(({ name }) => name.length)) + 2;
 export async function drillList(context: Context): Promise<ExitCode> {
   for (const { name, about, replicas, replicasMin, whyNot } of DRILLS) {
     const reason = whyNot?.() ?? null;
-    const text = `${name.padEnd(NAME_WIDTH)}${about}${reason === null ? '' : ` (not here: ${reason})`}`;
+    const text = `${name.padEnd(NAME_WIDTH)}${about}${reason === null ? '' : ` (not available here: ${reason})`}`;
     await context.out.result({ name, about, replicas, replicasMin, skipped: reason }, text);
   }
   return EXIT.done;
@@ -88,7 +88,7 @@ function choose({ name, replicas }: DrillArgs): readonly Drill[] {
   if (name === 'all') return DRILLS;
   const drill = DRILLS.find((known) => known.name === name);
   if (drill === undefined) {
-    throw usage(`there is no drill '${name}': kvctl drill list shows them, 'all' runs all of them`);
+    throw usage(`unknown drill '${name}': kvctl drill list shows them, 'all' runs all of them`);
   }
   if (replicas !== undefined && replicas < drill.replicasMin) {
     throw usage(`${name} needs at least ${drill.replicasMin} replicas, not ${replicas}`);

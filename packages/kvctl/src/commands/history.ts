@@ -22,12 +22,15 @@ import { RESTORE } from './restore.js';
 const LAST_MAX = 100_000;
 
 const OUTCOMES = {
-  applied: [EXIT.done, 'it was done, once'],
-  never: [EXIT.negative, 'it was not done, and never will be'],
-  answered: [EXIT.done, 'it was done, and its client got the answer, which is no longer kept'],
+  applied: [EXIT.done, 'the operation was applied exactly once'],
+  never: [EXIT.negative, 'the operation was not applied, and never will be'],
+  answered: [
+    EXIT.done,
+    'the operation was applied, and its client received the result, which is no longer kept',
+  ],
   forgotten: [
     EXIT.unknown,
-    'its session is gone; it will not be done later, and kvctl log shows whether it was',
+    'its session has expired; it cannot be applied any more, and kvctl log shows whether it was',
   ],
 } as const;
 
@@ -35,20 +38,20 @@ const KEEP_DEFAULT = { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAULT_KE
 
 export const HISTORY: CommandRows = {
   'log [key]': command({
-    about: 'show what was done to keys, and by whom',
+    about: 'show the change history of keys, with authors',
     uses: READS_KEYS,
     has: {
       key: maybe('show the history of this key [all keys]'),
       prefix: maybe('show all keys with this prefix'),
-      'from-revision': number('begin at this revision [the oldest kept]'),
-      since: at('begin at this time, such as 2026-01-31T12:00:00Z', 'from-revision'),
+      'from-revision': number('start at this revision [the oldest kept]'),
+      since: at('start at this time, such as 2026-01-31T12:00:00Z', 'from-revision'),
       limit: number('print at most this many revisions, the oldest ones [all]'),
       last: number('print only this many revisions, the newest ones [all]', 1, LAST_MAX),
     },
     more: 'The oldest revision comes first.',
     run: async (context, { key, prefix, fromRevision, since, limit, last }) => {
       if (key !== undefined && prefix !== undefined) throw usage('log takes KEY or --prefix P, not both');
-      if (limit !== undefined && last !== undefined) throw usage('--limit and --last exclude each other');
+      if (limit !== undefined && last !== undefined) throw usage('--limit and --last are mutually exclusive');
       const range = key === undefined ? { prefix: context.bytes(prefix) } : { key: context.key(key) };
       await context.withClient(async (client) => {
         // Start after the last revision before that time.
@@ -75,7 +78,7 @@ export const HISTORY: CommandRows = {
     about: 'show who set the value of a key, and why',
     uses: READS_KEYS,
     has: { key: text('the key'), all: flag('show every value that the history still has') },
-    more: 'Exits with 1 when there is no such key, or its history is gone.',
+    more: 'Exits with 1 when there is no such key, or its history is compacted.',
     run: async (context, { key, all }) => {
       const bytes = context.key(key);
       return context.withClient((client) => (all ? blameAll : blameCurrent)(context, client, bytes));
@@ -83,12 +86,12 @@ export const HISTORY: CommandRows = {
   }),
 
   'explain [key]': command({
-    about: 'tell how a change went through the replicas',
+    about: 'trace a change through the replicas',
     uses: CONNECTS_KEYS,
     has: {
       key: maybe('explain the last change of this key'),
       slot: number('explain this slot of the log'),
-      revision: number('explain what made this revision'),
+      revision: number('explain the change that created this revision'),
       operation: maybe('explain the operation with this id'),
     },
     run: async (context, { slot, revision, operation, ...args }) => {
@@ -114,15 +117,15 @@ export const HISTORY: CommandRows = {
   }),
 
   'outcome [operation]': command({
-    about: 'find out whether an operation was done',
+    about: 'find out whether an operation was applied',
     uses: CONNECTS_KEYS,
     form: ({ idempotencyKey }) =>
       idempotencyKey === undefined ? ['OPERATION', CONNECTS] : ['--idempotency-key', CONNECTS_KEYS],
     has: {
-      operation: maybe('the id that the error named'),
-      'idempotency-key': maybe('ask about the HTTP request with this Idempotency-Key'),
+      operation: maybe('the operation id from the error message'),
+      'idempotency-key': maybe('look up the HTTP request with this Idempotency-Key'),
     },
-    more: 'An operation that was not done by now never will be. Exits with 1 for that, 0 if it was done.',
+    more: 'Exits with 0 if it was applied, and with 1 if not; in that case it never will be.',
     run: async (context, { operation, idempotencyKey }) => {
       if ((operation === undefined) === (idempotencyKey === undefined))
         throw usage('outcome needs an OPERATION, or --idempotency-key K');
@@ -138,18 +141,18 @@ export const HISTORY: CommandRows = {
   ...RESTORE,
 
   'compact [revision]': command({
-    about: 'delete old history, or set what is kept',
+    about: 'compact the history, or set its retention',
     uses: CONNECTS,
     has: {
       revision: number('delete the history up to this revision'),
-      'keep-revisions': number('always keep this many revisions; 0: no such bound', 0),
+      'keep-revisions': number('always keep this many revisions; 0 disables this bound', 0),
       'keep-ms': number('always keep the history of this many milliseconds', 0),
       'keep-hours': number('always keep the history of this many hours', 0, HOURS_MAX),
-      'keep-default': flag('keep as much as the options of kvd say, as if nothing had been set'),
+      'keep-default': flag("reset the retention to the one set by kvd's options"),
     },
     run: async (context, { revision, keepRevisions, keepMs, keepHours, keepDefault }) => {
       if (keepMs !== undefined && keepHours !== undefined)
-        throw usage('--keep-ms and --keep-hours exclude each other');
+        throw usage('--keep-ms and --keep-hours are mutually exclusive');
       const ways = [
         revision !== undefined,
         (keepRevisions ?? keepMs ?? keepHours) !== undefined,
@@ -175,7 +178,7 @@ export const HISTORY: CommandRows = {
 
 function checkOperation(id: string | undefined): void {
   if (id !== undefined && parseOperationId(id) === null)
-    throw usage(`'${id}' is not the id of an operation, SESSION.NUMBER`);
+    throw usage(`'${id}' is not a valid operation id: expected SESSION.NUMBER`);
 }
 
 function changesKey(change: Change, key: Uint8Array): boolean {
@@ -241,7 +244,7 @@ async function blameCurrent(context: Context, client: KvdClient, key: Uint8Array
   } catch (error) {
     if (!isCompacted(error)) throw error;
   }
-  context.out.note(`kvctl: revision ${entry.modRevision} is compacted, so nobody knows who did it`);
+  context.out.note(`kvctl: revision ${entry.modRevision} is compacted, so its author is unknown`);
   await noteHistoryHorizon(context);
   return EXIT.negative;
 }
@@ -256,7 +259,7 @@ async function blameAll(context: Context, client: KvdClient, key: Uint8Array): P
     }
   }
   if (isKnown) return EXIT.done;
-  context.out.note(`kvctl: the history has nothing about ${context.shown(key)}`);
+  context.out.note(`kvctl: the history has no changes of ${context.shown(key)}`);
   await noteHistoryHorizon(context);
   return EXIT.negative;
 }
@@ -281,7 +284,7 @@ function printBlame(
 
 /** Describes the retention. 0 means no bound. A revision is kept while either bound keeps it. */
 function keepText(keep: typeof KEEP_DEFAULT): string {
-  if (keep === KEEP_DEFAULT) return 'keeping as much as the options of kvd say';
+  if (keep === KEEP_DEFAULT) return "using the retention set by kvd's options";
   const { keepRevisions, keepMs } = keep;
   const bounds = [
     ...(keepRevisions === 0 ? [] : [`the last ${keepRevisions} revisions`]),

@@ -14,10 +14,10 @@ const journal = text('the name of the journal');
 
 export const JOURNAL: CommandRows = {
   'journal append <name> <value>': command({
-    about: 'add an entry at the end, and print its number',
+    about: 'append an entry and print its index',
     uses: CHANGES_KEYS,
     has: { name: journal, value: text('the entry; - reads it from stdin') },
-    more: 'The first entry makes the journal.',
+    more: 'The first append creates the journal.',
     run: async (context, { name, value }) => {
       // Read before connecting, as put does.
       const entry = value === '-' ? await readValue(context.encoding) : context.bytes(value);
@@ -34,12 +34,12 @@ export const JOURNAL: CommandRows = {
     has: {
       name: journal,
       program,
-      from: number('begin with this entry [the first that is there]'),
-      follow: flag('go on with new entries as they come'),
-      limit: number('end after this many entries [never]'),
-      details: flag('print when each entry was made and by whom, too'),
+      from: number('start at this index [the oldest retained entry]'),
+      follow: flag('keep printing new entries as they are appended'),
+      limit: number('exit after this many entries [no limit]'),
+      details: flag('also print the time and author of each entry'),
     },
-    more: 'With a program (kvctl journal read NAME -- CMD …) it runs that for each entry.',
+    more: 'With a program (kvctl journal read NAME -- CMD …) it runs the program for each entry.',
     run: (context, { name, from, follow, details, ...args }) =>
       context.untilStopped((client, stop) => {
         const entries = client.journal(name).read(defined({ from, follow, signal: stop.signal }));
@@ -57,13 +57,13 @@ export const JOURNAL: CommandRows = {
   }),
 
   'journal trim <name>': command({
-    about: 'delete the first entries, or set how many are kept',
+    about: 'delete the oldest entries, or set the retention',
     uses: CHANGES,
     has: {
       name: journal,
-      before: number('delete the entries with lower numbers'),
-      'keep-entries': number('always keep this many entries; 0: no such bound', 0),
-      'keep-hours': number('always keep the entries of this many hours; 0: no such bound', 0, HOURS_MAX),
+      before: number('delete the entries with lower indexes'),
+      'keep-entries': number('always keep this many entries; 0 disables this bound', 0),
+      'keep-hours': number('always keep the entries of this many hours; 0 disables this bound', 0, HOURS_MAX),
     },
     more: 'The cluster deletes what neither bound covers. With both 0 it keeps everything.',
     run: async (context, { name, before, keepEntries, keepHours }) => {
@@ -82,7 +82,7 @@ export const JOURNAL: CommandRows = {
   }),
 
   'journal list': command({
-    about: 'list all journals with their last numbers',
+    about: 'list all journals with their last indexes',
     uses: CONNECTS,
     run: (context) =>
       context.withClient(async (client) => {

@@ -32,19 +32,19 @@ export const KEY_COMMANDS: CommandRows = {
     has: {
       key: text('the key'),
       value: text('the value; - reads it from stdin'),
-      lease: lease('delete the key when this lease ends'),
-      'keep-lease': flag('leave the key attached to the lease that it has'),
+      lease: lease('attach the key to this lease, so that it is deleted when the lease expires'),
+      'keep-lease': flag('keep the key attached to its current lease'),
       ttl: read('delete the key after this many seconds', ttlOf),
       'if-absent': flag('store it only if there is no such key'),
-      'if-revision': number('store it only if this revision changed the key last', 0),
+      'if-revision': number('store it only if the key was last modified at this revision', 0),
     },
     more: 'Exits with 1 when a condition is false.',
     run: async (context, { key, value, lease, keepLease, ifAbsent, ifRevision, ttl: ttlMs }) => {
-      if (keepLease && lease !== undefined) throw usage('--lease and --keep-lease exclude each other');
+      if (keepLease && lease !== undefined) throw usage('--lease and --keep-lease are mutually exclusive');
       if (ttlMs !== undefined && (keepLease || lease !== undefined))
-        throw usage('--ttl makes a lease of its own: it goes with neither --lease nor --keep-lease');
+        throw usage('--ttl creates its own lease, and cannot be combined with --lease or --keep-lease');
       if (ifAbsent && ifRevision !== undefined)
-        throw usage('--if-absent and --if-revision exclude each other');
+        throw usage('--if-absent and --if-revision are mutually exclusive');
       const keyBytes = context.key(key);
       // Read before connecting, so that a slow producer does not use up the operation's timeout.
       const bytes = value === '-' ? await readValue(context.encoding) : context.bytes(value);
@@ -77,14 +77,14 @@ export const KEY_COMMANDS: CommandRows = {
     about: 'print values',
     uses: READS_KEYS,
     has: {
-      keys: many('the key, or several'),
+      keys: many('one or more keys'),
       revision: number('read the key as it was at this revision'),
       at: at('read the key as it was at this time, such as 2026-01-31T12:00:00Z'),
-      raw: flag('print the bytes of the value alone: no line end after text, no escapes on a terminal'),
+      raw: flag('print the raw value: no trailing newline, no escaping on a terminal'),
     },
     more: 'Exits with 1 when there is no such key, or one of several is missing.',
     run: async (context, { keys, raw, ...past }) => {
-      if (raw && context.out.format === 'json') throw usage('--raw and -o json exclude each other');
+      if (raw && context.out.format === 'json') throw usage('--raw and -o json are mutually exclusive');
       const wanted = keys.map((key) => context.key(key));
       return context.withClient(async (client) => {
         const then = await revisionOf(context, client, past);
@@ -108,13 +108,13 @@ export const KEY_COMMANDS: CommandRows = {
     has: {
       key: maybe('the key'),
       prefix: maybe('delete all keys with this prefix'),
-      'if-revision': number('delete it only if this revision changed the key last'),
+      'if-revision': number('delete it only if the key was last modified at this revision'),
     },
     more: 'Exits with 1 when the condition is false.',
     run: async (context, { key, prefix, ifRevision }) => {
       if ((key === undefined) === (prefix === undefined)) throw usage('del needs either KEY or --prefix P');
       if (prefix !== undefined && ifRevision !== undefined)
-        throw usage('--if-revision goes with KEY, not with --prefix');
+        throw usage('--if-revision requires KEY, and cannot be combined with --prefix');
       // In a script, an empty prefix usually comes from an unset variable.
       if (prefix === '') throw usage(`--prefix needs at least one byte; to delete every key: ${DELETE_ALL}`);
       const target = key === undefined ? { prefix: context.bytes(prefix) } : context.key(key);
@@ -132,11 +132,11 @@ export const KEY_COMMANDS: CommandRows = {
   }),
 
   'scan [prefix]': command({
-    about: 'list entries in the order of their keys',
+    about: 'list entries in key order',
     uses: READS_KEYS,
     has: {
       prefix: maybe('list keys with this prefix [all keys]'),
-      from: maybe('begin at this key'),
+      from: maybe('start at this key'),
       to: maybe('end before this key'),
       limit: number('print at most this many entries [all]', 0),
       reverse: flag('list the last key first'),
@@ -145,11 +145,11 @@ export const KEY_COMMANDS: CommandRows = {
       'keys-only': flag('print no values'),
       count: flag('print only the number of entries'),
     },
-    more: 'All entries are of one revision.',
+    more: 'All entries are read at one revision.',
     run: async (context, args) => {
       const { keysOnly, reverse, limit } = args;
       if (args.count && (keysOnly || reverse || limit !== undefined))
-        throw usage('--count goes with none of --keys-only, --limit and --reverse');
+        throw usage('--count cannot be combined with --keys-only, --limit or --reverse');
       const range = context.range(args);
       await context.withClient(async (client) => {
         const revision = await revisionOf(context, client, args);
@@ -174,17 +174,17 @@ export const KEY_COMMANDS: CommandRows = {
       prefix: maybe('search only keys with this prefix'),
       keys: flag('search only in keys'),
       values: flag('search only in values'),
-      'ignore-case': flag('find the text in upper and lower case'),
+      'ignore-case': flag('match case-insensitively'),
       limit: number('print at most this many entries [all]'),
     },
-    more: 'It prints the values around the text. Exits with 1 when nothing is found.',
+    more: 'Prints an excerpt of the value around each match. Exits with 1 when nothing is found.',
     // The search runs on the replica, which sends only the matches.
     run: async (
       context,
       { keys, values, prefix, ignoreCase, limit = Number.POSITIVE_INFINITY, text: typed },
     ) => {
       if (keys && values)
-        throw usage('--keys and --values exclude each other; without them both are searched');
+        throw usage('--keys and --values are mutually exclusive; without them both are searched');
       const wanted = context.bytes(typed);
       if (wanted.length === 0) throw usage('search needs a text of at least one byte');
       const where = `in=${keys ? 'keys' : values ? 'values' : 'both'}&prefix=${percent(context.bytes(prefix))}`;
@@ -201,7 +201,7 @@ export const KEY_COMMANDS: CommandRows = {
         );
         from = null;
         for (const line of lines) {
-          const fields = new JsonObject(line, 'the answer', '');
+          const fields = new JsonObject(line, 'the response', '');
           if (line['more'] === true) from = fields.bytes('next');
           else {
             found++;
@@ -214,7 +214,7 @@ export const KEY_COMMANDS: CommandRows = {
         }
       }
       if (found > 0) return EXIT.done;
-      context.out.note(`kvctl: nothing has ${context.shown(wanted)} in it`);
+      context.out.note(`kvctl: no match for ${context.shown(wanted)}`);
       return EXIT.negative;
     },
   }),

@@ -8,15 +8,15 @@ import type { Context } from '../context.js';
 import type { ExitCode } from '../errors.js';
 import { printable } from '../io/bytes.js';
 
-const leaseId = readOr('the number that lease grant printed', undefined, leaseOf);
-const ENDED = 'Exits with 1 when the lease has ended.';
+const leaseId = readOr('the lease id that lease grant printed', undefined, leaseOf);
+const ENDED = 'Exits with 1 when the lease has expired or was revoked.';
 
 export const LEASES: CommandRows = {
   'lease grant <seconds>': command({
-    about: 'create a lease and print its number',
+    about: 'grant a lease and print its id',
     uses: CONNECTS,
-    has: { seconds: readOr('end the lease when nobody renews it for this long', undefined, ttlOf) },
-    more: 'kvctl put --lease attaches keys, which are deleted when the lease ends.',
+    has: { seconds: readOr('the time to live (TTL) in seconds', undefined, ttlOf) },
+    more: 'kvctl put --lease attaches keys, which are deleted when the lease expires.',
     run: (context, { seconds: ttlMs }) =>
       context.withClient(async (client) => {
         // kvctl does not renew the lease, which outlives this process. A user who needs it for longer must renew it.
@@ -26,7 +26,7 @@ export const LEASES: CommandRows = {
   }),
 
   'lease revoke <lease>': command({
-    about: 'end a lease and delete its keys',
+    about: 'revoke a lease and delete its keys',
     uses: CHANGES,
     has: { lease: leaseId },
     run: (context, { lease }) =>
@@ -40,7 +40,7 @@ export const LEASES: CommandRows = {
   }),
 
   'lease keep-alive <lease>': command({
-    about: 'renew a lease for its full time',
+    about: 'renew a lease for its full TTL',
     uses: CONNECTS,
     has: { lease: leaseId },
     more: ENDED,
@@ -49,12 +49,12 @@ export const LEASES: CommandRows = {
         await client.lease.keepAlive(lease);
         const { ttlMs } = (await client.lease.show(lease)) ?? {};
         if (ttlMs === undefined) return ended(context, lease);
-        return context.out.result({ lease: String(lease), ttlMs }, `lives for ${ttlMs / 1_000} s`);
+        return context.out.result({ lease: String(lease), ttlMs }, `renewed for ${ttlMs / 1_000} s`);
       }),
   }),
 
   'lease show <lease>': command({
-    about: 'show the time left and the keys of a lease',
+    about: "show a lease's remaining TTL and its keys",
     uses: READS,
     has: { lease: leaseId },
     more: ENDED,
@@ -76,7 +76,7 @@ export const LEASES: CommandRows = {
 };
 
 function ended({ out }: Context, id: number): ExitCode {
-  return out.negative('KVD_LEASE_NOT_FOUND', `lease ${id} has expired, was revoked or never was`);
+  return out.negative('KVD_LEASE_NOT_FOUND', `lease ${id} has expired, was revoked or never existed`);
 }
 
 function printLease(

@@ -29,21 +29,21 @@ const has = {
     `read the file as ${FORMATS.join(', ')} [auto: by its extension, else by its content]`,
     AUTO,
   ),
-  under: maybe('put all keys below this folder'),
-  lease: lease('attach this lease to keys that had a lease [such keys are left out]'),
+  under: maybe('store all keys under this prefix, followed by a slash'),
+  lease: lease('attach this lease to keys that had a lease [such keys are skipped]'),
   'from-line': number('skip entries that begin before this line [1]', 1, LINES_MAX),
-  from: maybe('move the keys and leases of the etcd at this address, http://HOST:2379'),
-  prefix: maybe('with --from: only such keys [all]'),
+  from: maybe('migrate keys and leases from the etcd at this address, http://HOST:2379'),
+  prefix: maybe('with --from: only keys with this prefix [all]'),
   delete: flag('with --from: delete keys that etcd does not have'),
-  'from-user': maybe("etcd's user; KVCTL_FROM_PASSWORD has the password"),
-  'from-ca': maybe("file with the CA of etcd's certificate"),
-  'from-cert': maybe('file with the certificate to show etcd'),
-  'from-key': maybe('file with its key'),
+  'from-user': maybe('etcd user name; the password is read from KVCTL_FROM_PASSWORD'),
+  'from-ca': maybe("CA file for verifying etcd's certificate"),
+  'from-cert': maybe('client certificate file for etcd'),
+  'from-key': maybe('private key file of that client certificate'),
 };
 
 export const LOAD: CommandRows = {
   'load [file]': command({
-    about: 'store the entries of a file, or of an etcd',
+    about: 'import entries from a file or from etcd',
     uses: CHANGES_KEYS,
     has,
     run: async (context, args) => {
@@ -54,13 +54,15 @@ export const LOAD: CommandRows = {
         (name) => args[name] !== undefined && args[name] !== (name === 'format' ? 'auto' : false),
       );
       if (unusedOption !== undefined)
-        throw usage(`--${dashed(unusedOption)} goes with ${file === undefined ? 'a file' : '--from'}`);
+        throw usage(
+          `--${dashed(unusedOption)} can only be used with ${file === undefined ? 'a file' : '--from'}`,
+        );
       return file === undefined ? loadFrom(context, args) : load(context, file, args);
     },
   }),
 
   'dump [prefix]': command({
-    about: 'print entries as JSON lines for load',
+    about: 'export entries as JSON lines for load',
     uses: READS_KEYS,
     has: { prefix: maybe('print keys with this prefix [all keys]') },
     run: async (context, { prefix }) => {
@@ -84,7 +86,7 @@ export const LOAD: CommandRows = {
       if (isEmpty && prefix) context.out.note(`kvctl: no key begins with '${prefix}'; a dump goes to stdout`);
       if (leased > 0)
         context.out.note(
-          `kvctl: keys with a lease: ${leased}, marked with "lease"; kvctl load leaves them out, or attaches them to --lease`,
+          `kvctl: keys with a lease: ${leased}, marked with "lease"; kvctl load skips them, or attaches them to --lease`,
         );
     },
   }),
@@ -110,7 +112,7 @@ async function warnOfHistory(context: Context, length: number): Promise<void> {
       : `${keepRevisions} revisions (kvctl compact)`;
   if (isTooMuch)
     context.out.note(
-      `kvctl: the history keeps ${kept}, so this load may push out older changes, which then cannot be undone`,
+      `kvctl: the history keeps ${kept}, so this load may evict older changes, which then cannot be undone`,
     );
 }
 
@@ -121,7 +123,7 @@ async function load(
 ): Promise<void> {
   const { encoding, note, stop, out } = context;
   // In a script, an empty name usually comes from an unset variable.
-  if (under === '') throw usage('--under needs the name of a folder');
+  if (under === '') throw usage('--under needs a non-empty prefix');
   await checkInput(file);
   const took = stopwatch();
   const length = file === '-' ? 0 : statSync(file).size;
@@ -162,17 +164,17 @@ async function loadFrom(
   const asking = { ...note, timeoutMs: context.args.timeout ?? MIGRATION_TIMEOUT_MS };
   const options = { prefix: context.bytes(args.prefix), deletes: args.delete, asking };
   const { revision, keys, moved, leases, deleted, tooLarge, different, extra } = await withProgress(
-    'moving',
+    'migrating',
     'keys',
     (onPage) => context.withClient((client) => new EtcdMigration(etcd, client, { ...options, onPage }).run()),
   ).finally(() => etcd.close());
   if (tooLarge.count > 0)
-    out.note(`kvctl: left out, because kvd takes keys up to 4 KiB and values up to 1 MiB: ${tooLarge.text}`);
-  if (different.count > 0) out.note(`kvctl: not as in etcd: ${different.text}; run this again`);
+    out.note(`kvctl: skipped, because kvd accepts keys up to 4 KiB and values up to 1 MiB: ${tooLarge.text}`);
+  if (different.count > 0) out.note(`kvctl: different from etcd: ${different.text}; run this again`);
   if (extra.count > 0) out.note(`kvctl: only in kvd: ${extra.text}; --delete removes such keys`);
   const isEqual = different.count + tooLarge.count === 0;
   const [ms, time] = took();
-  const verdict = isEqual ? `all ${keys} keys of etcd are here` : `${keys} keys are in etcd`;
+  const verdict = isEqual ? `all ${keys} keys of etcd are in kvd` : `${keys} keys are in etcd`;
   await out.result(
     {
       revision,
@@ -185,7 +187,7 @@ async function loadFrom(
       onlyHere: extra.count,
       ms,
     },
-    `moved ${counted(moved, 'key')} and ${counted(leases, 'lease')} in ${time}; ${verdict} as of revision ${revision}`,
+    `migrated ${counted(moved, 'key')} and ${counted(leases, 'lease')} in ${time}; ${verdict} as of revision ${revision}`,
   );
   return isEqual ? EXIT.done : EXIT.negative;
 }

@@ -7,7 +7,7 @@ import { type Entry, type KvdClient, KvdError } from '@kvd/client';
 import { bytesField, type JsonFields } from '@kvd/protocol';
 import { CHANGES, CHANGES_KEYS, READS_KEYS } from '../cli/define/globals.js';
 import { flag, maybe, program, read, readOr, text, ttlOf } from '../cli/option-kinds.js';
-import { command } from '../cli/command-table.js';
+import { command, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { describeError, EXIT, type ExitCode, usage } from '../errors.js';
 import { parseName, printable } from '../io/bytes.js';
@@ -20,7 +20,7 @@ const OWNER_MS = 1_000;
 
 const DEFAULT_LOCK_TTL = '10';
 const lockName = text('the name of the lock or the election');
-const lockTtl = `free it this many seconds after this process died [${DEFAULT_LOCK_TTL}]`;
+const lockTtl = `release it this many seconds after this process dies [${DEFAULT_LOCK_TTL}]`;
 
 export const LOCKS: CommandRows = {
   'lock <name> [program]': command({
@@ -30,7 +30,7 @@ export const LOCKS: CommandRows = {
       name: lockName,
       program,
       ttl: readOr(lockTtl, DEFAULT_LOCK_TTL, ttlOf),
-      try: flag('exit with 1 when the lock is taken, instead of waiting'),
+      try: flag('exit with 1 when the lock is held, instead of waiting'),
     },
     more: 'Without a program (kvctl lock NAME -- CMD …) it holds the lock until stdin closes.',
     run: async (context, { ttl: ttlMs, try: tryOnce, ...args }) => {
@@ -52,7 +52,7 @@ export const LOCKS: CommandRows = {
     form: ({ value }) => (value === undefined ? ['NAME', READS_KEYS] : ['NAME VALUE', CHANGES_KEYS]),
     has: {
       name: lockName,
-      value: maybe('what others see of this leader, as an address'),
+      value: maybe('the value to publish as leader, such as an address'),
       program,
       ttl: read(lockTtl, ttlOf),
       observe: flag('without VALUE: print every new leader, too'),
@@ -60,13 +60,13 @@ export const LOCKS: CommandRows = {
     more: 'With VALUE it waits until it is elected, and leads while the program runs (-- CMD …) or until stdin closes.',
     run: async (context, { ttl, observe, program: words, ...args }) => {
       if (args.value === undefined && ttl !== undefined)
-        throw usage('--ttl goes with a VALUE to stand for election with');
+        throw usage('--ttl requires a VALUE to campaign with');
       const name = parseName(args.name, context.encoding);
       if (args.value === undefined) {
-        if (words.length > 0) throw usage('elect needs a VALUE to stand for election with');
+        if (words.length > 0) throw usage('elect needs a VALUE to campaign with');
         return printLeaders(context, name, observe);
       }
-      if (observe) throw usage('--observe goes with no VALUE');
+      if (observe) throw usage('--observe cannot be combined with a VALUE');
       const value = context.bytes(args.value);
       const wish = { name, ttlMs: ttl ?? ttlOf(DEFAULT_LOCK_TTL), words, fields: bytesField('value', value) };
       return runWhileHolding(context, { kind: 'election', ...wish }, async (client, options) => {
@@ -146,7 +146,7 @@ function runWhileHolding(
       if (!signal.aborted)
         await release().catch((error: unknown) =>
           out.note(
-            `kvctl: ${kind} ${name} was not given back and ends with its lease: ${describeError(error).message}`,
+            `kvctl: ${kind} ${name} could not be released, and stays held until its lease expires: ${describeError(error).message}`,
           ),
         );
     }
@@ -164,7 +164,7 @@ async function unlessTaken<T>(client: KvdClient, queue: string, acquired: Promis
     if (!(error instanceof KvdError && error.code === 'KVD_TIMEOUT')) throw error;
     const owner = await lockOwnerOf(client, queue).catch(() => undefined);
     if (owner === undefined) throw error;
-    const who = owner.length === 0 ? '' : `: ${printable(owner)} has it`;
+    const who = owner.length === 0 ? '' : `: held by ${printable(owner)}`;
     throw new KvdError('KVD_CONDITION_FALSE', `${error.message}${who}`, 'not-done');
   }
 }
@@ -212,7 +212,7 @@ function printLeaders(context: Context, name: string, observe: boolean): Promise
   return context.withClient(async (client) => {
     const leader = await client.election(name).leader();
     return leader === undefined
-      ? context.out.negative('KVD_NOT_FOUND', `nobody is elected in ${name}`)
+      ? context.out.negative('KVD_NOT_FOUND', `election ${name} has no leader`)
       : printLeader(leader);
   });
 }

@@ -105,7 +105,7 @@ async function memberMoveLeader(
   const successor =
     change.replicaId === 0 ? 'no other replica took' : `replica ${change.replicaId} did not take`;
   out.note(
-    `kvctl: ${successor} over leadership, and replica ${report.leader} leads; the hand-over has ended`,
+    `kvctl: ${successor} over leadership, and replica ${report.leader} is the leader; the transfer has ended`,
   );
   return EXIT.negative;
 }
@@ -134,7 +134,7 @@ async function waitUntilDone(
       if (stop.signal.aborted || performance.now() > deadlineMs) {
         shown.end();
         context.out.note(
-          `kvctl: not done yet (${progress.stage}); it goes on, and kvctl member list shows how far it is`,
+          `kvctl: not done yet (${progress.stage}); the change continues, and kvctl member list shows its progress`,
         );
         return null;
       }

@@ -60,7 +60,7 @@ export async function queueAdd(
   return context.withClient(async (client) => {
     const job = await client.queue(args.name).add(data, options);
     if (job.added) await context.out.result({ ...job }, job.id);
-    else context.out.negative('KVD_CONDITION_FALSE', `there is a job ${job.id}`);
+    else context.out.negative('KVD_CONDITION_FALSE', `job ${job.id} already exists`);
     return job.added ? EXIT.done : EXIT.negative;
   });
 }
@@ -72,7 +72,7 @@ function jobOptionsOf({ attempts, backoff, priority, attemptTimeout, keep }: Job
 /** Data that is not JSON counts as text. It is read before connecting, as in put(). */
 async function dataOf({ encoding }: Context, { data }: JobOptionArgs): Promise<JsonText | string> {
   const bytes = data === '-' ? await readValue(encoding) : parseBytes(data, encoding);
-  if (!isUtf8(bytes)) throw usage('the data of a job is text');
+  if (!isUtf8(bytes)) throw usage('job data must be UTF-8 text');
   const text = Buffer.from(bytes).toString();
   try {
     return new JsonText(text);
@@ -93,7 +93,7 @@ interface QueueWorkArgs extends QueueArgs {
 export async function queueWork(context: Context, args: QueueWorkArgs): Promise<ExitCode> {
   const { name, concurrency, ttlMs, limit, program } = args;
   if (program.length === 0)
-    throw usage('name the program after --, as in: kvctl queue work mails -- ./send-mail');
+    throw usage('specify the program after --, as in: kvctl queue work mails -- ./send-mail');
   return stoppable(context.stop, (stop) =>
     context.withClient(async (client) => {
       const enough = new AbortController();
@@ -113,7 +113,7 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
         });
         if (exitCode === 0) return;
         if (stop.by !== null) return job.release();
-        const why = `${program[0]} ended with ${exitCode}`;
+        const why = `${program[0]} exited with ${exitCode}`;
         context.out.note(`kvctl: job ${job.id}, attempt ${job.attempt}: ${why}`);
         throw new Error(why);
       };
@@ -206,7 +206,7 @@ export async function queueRetry(
   context: Context,
   { name, id, all }: QueueArgs & { readonly id: string | undefined; readonly all: boolean },
 ): Promise<ExitCode> {
-  if (all === (id !== undefined)) throw usage('name either a job, or --all');
+  if (all === (id !== undefined)) throw usage('specify either a job id or --all');
   return onQueue(async (queue, _, { out, note }) => {
     if (id !== undefined) return queue.retry(id, note).then(() => out.result({ id }, 'done'));
     const retried = await queue.retryAll(note);
@@ -220,7 +220,7 @@ export const queueDrop = onQueue(async (queue, { id }: JobArgs, { out, note }) =
 });
 
 export const queueCancel = onQueue(async (queue, { id }: JobArgs, { out, note }) =>
-  (await queue.cancel(id, note)) ? out.result({ id }, 'done') : `job '${id}' that is not done`,
+  (await queue.cancel(id, note)) ? out.result({ id }, 'done') : `unfinished job '${id}'`,
 );
 
 export const queuePause = onQueue(async (queue, _, { out, note }) => {

@@ -17,10 +17,14 @@ import { parseBytes, printable } from '../io/bytes.js';
 import { requireReplicaPlatform } from '../platform.js';
 
 const survivors = {
-  directories: many('data directories of survivors, which must not run; they are only read'),
-  scratch: maybe('copy the directories to here; needs as much room [the temporary directory]'),
+  directories: many(
+    'data directories of the surviving replicas, which must be stopped; they are not modified',
+  ),
+  scratch: maybe(
+    'working directory, with enough space for a copy of the data directories [the temporary directory]',
+  ),
   skip: several(
-    'leave out a command that cannot be applied: SLOT:INDEX, SLOT:clock, or failing for all that fail',
+    'skip a command that cannot be applied: SLOT:INDEX, SLOT:clock, or failing for all that fail',
   ),
 };
 
@@ -29,7 +33,7 @@ const planTexts = () => import('../backup/recovery-plan.js');
 
 export const RECOVERY: CommandRows = {
   'recover plan <directories..>': command({
-    about: 'show what is left and what may be lost',
+    about: 'show what can be recovered and what may be lost',
     uses: [],
     has: survivors,
     more: 'Exits with 1 when an acknowledged write may be lost.',
@@ -42,14 +46,14 @@ export const RECOVERY: CommandRows = {
   }),
 
   'recover apply <directories..>': command({
-    about: 'make a new cluster as planned',
+    about: 'create a new cluster according to the plan',
     uses: ['hex', 'base64'],
     has: {
       directories: survivors.directories,
       ...NEW_CLUSTER,
-      'accept-loss': flag('go on even if acknowledged writes may be lost'),
+      'accept-loss': flag('proceed even if acknowledged writes may be lost'),
       skip: survivors.skip,
-      'delete-key': several('delete this key from the new cluster, because it would stop that, too'),
+      'delete-key': several('delete this key from the new cluster, because it would also stop that cluster'),
       scratch: survivors.scratch,
     },
     run: (context, args) =>
@@ -59,7 +63,7 @@ export const RECOVERY: CommandRows = {
         const missing = (await planTexts()).missingText(recovery.plan);
         // For a failing command that is not skipped, seed() throws a more useful error.
         if (!nothingLost && !args.acceptLoss && skipped.every(({ isRequested }) => isRequested))
-          throw refused(`${missing.join(' ')} Read the plan; --accept-loss goes on anyway.`);
+          throw refused(`${missing.join(' ')} Review the plan; use --accept-loss to proceed anyway.`);
         const { data: directory, peers: members, revisionStep = DEFAULT_REVISION_STEP } = args;
         const {
           clusterId,
@@ -76,7 +80,7 @@ export const RECOVERY: CommandRows = {
           ...directories.map(({ replica, path }) => `  replica ${replica}: ${path}`),
           ...missing,
           ...deleteKeys.map((key) => `DELETED: the key ${printable(key)}`),
-          'An archive of the old cluster does not follow this one: give kvctl archive run a new folder.',
+          'An archive of the old cluster does not follow this one: give kvctl archive run a new directory.',
         ];
         await context.out.result(
           {
@@ -114,7 +118,7 @@ function withRecovery<T>(
         scratch: scratchDir,
         skip: requests,
         onWait: (reason) => {
-          if (reason !== null) out.note(`waits for the disk: ${reason}`);
+          if (reason !== null) out.note(`waiting for the disk: ${reason}`);
         },
       });
       try {

@@ -22,21 +22,21 @@ import { textOf } from '../replicas.js';
 
 export const RESTORE: CommandRows = {
   'restore-keys [prefix]': command({
-    about: 'put keys back as they were',
+    about: 'restore keys to an earlier state',
     uses: CHANGES_KEYS,
     has: {
       prefix: maybe('restore the keys with this prefix'),
-      key: maybe('restore this key alone'),
-      revision: number('as they were at this revision; kvctl log shows revisions'),
-      at: at('as they were at this time, such as 2026-01-31T12:00:00Z; without the Z it is local'),
+      key: maybe('restore only this key'),
+      revision: number('restore to this revision; kvctl log shows revisions'),
+      at: at('restore to this time, such as 2026-01-31T12:00:00Z; local time without the Z'),
       archive: maybe('from this archive, with --revision or --at'),
       backup: maybe('from this backup'),
       scratch,
       'dry-run': flag('only show what would change'),
-      'if-unchanged-since': number('leave keys alone that changed after this revision [now]'),
+      'if-unchanged-since': number('do nothing if any of the keys changed after this revision [now]'),
       'in-parts': flag('use several transactions if one is not enough'),
     },
-    more: 'It is one transaction. Exits with 1 when somebody changes one of the keys meanwhile.',
+    more: 'Runs as one transaction. Exits with 1 when one of the keys is changed concurrently.',
     run: async (context, { prefix, key, inParts, dryRun, ifUnchangedSince, ...args }) => {
       const { out } = context;
       if ((key === undefined) === (prefix === undefined))
@@ -73,17 +73,17 @@ export const RESTORE: CommandRows = {
           const done = await restoreWith(client, options, { past: source?.entries, isForeign, onPart });
           const { put, deleted, same, withoutLease, transactions, ifUnchangedSince: since } = done;
           const counts = restoreCountsJson({ put, deleted, same, withoutLease });
-          const lost = withoutLease === 0 ? '' : ` (${withoutLease} without the lease that they had)`;
+          const lost = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
           const size = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
           if (dryRun)
             await out.result(
               { ...counts, transactions, ifUnchangedSince: since },
-              `${put} to put back${lost}, ${deleted} to delete, ${same} as they were${size}; --if-unchanged-since ${since} does just this`,
+              `${put} to restore${lost}, ${deleted} to delete, ${same} unchanged${size}; --if-unchanged-since ${since} applies exactly these changes`,
             );
           else
             await out.result(
               { revision: done.revision, ...counts, ...(inParts && { transactions }) },
-              `${put} put back${lost}, ${deleted} deleted, ${same} as they were, revision ${done.revision}`,
+              `${put} restored${lost}, ${deleted} deleted, ${same} unchanged, revision ${done.revision}`,
             );
         });
       } finally {
@@ -99,7 +99,7 @@ async function clusterIdOf(context: Context): Promise<string | undefined> {
 
 function changeText(context: Context, { key, past, lostLease }: KeyToRestore): string {
   if (past === null) return `delete ${context.shown(key)}`;
-  const lost = lostLease === 0 ? '' : `\t(without lease ${lostLease}, which is gone)`;
+  const lost = lostLease === 0 ? '' : `\t(without lease ${lostLease}, which no longer exists)`;
   return `put    ${context.shown(key)}\t${context.shown(past.value)}${lost}`;
 }
 
@@ -130,10 +130,11 @@ async function openSource(
   keys: KeyRangeToRestore,
 ): Promise<KeyRestoreSource | null> {
   const hasPointInTime = (revision ?? atMs) !== undefined;
-  if (archive !== undefined && backup !== undefined) throw usage('--archive and --backup exclude each other');
+  if (archive !== undefined && backup !== undefined)
+    throw usage('--archive and --backup are mutually exclusive');
   if (backup !== undefined) {
     if (hasPointInTime)
-      throw usage('a backup has one moment only: --revision and --at do not go with --backup');
+      throw usage('a backup is a single point in time: --revision and --at cannot be combined with --backup');
     if (backup === '-') throw usage('--backup needs a file, because it is read twice');
     return withStore(async ({ checkBackup, entriesOfBackup }) => {
       const { clusterId, head } = (await checkBackup(await openInput(backup))).header;
@@ -146,7 +147,7 @@ async function openSource(
       archive === undefined
         ? 'restore-keys needs --revision N or --at TIME'
         : '--archive needs --at TIME or --revision N';
-    throw usage(`${needs}: the keys become what they were then`);
+    throw usage(`${needs}: the keys are restored to that point`);
   }
   if (archive === undefined) return null;
   return withStore(async ({ bringBack }) => {

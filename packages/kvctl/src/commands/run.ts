@@ -20,7 +20,7 @@ const has = {
   file: text('the script; - reads it from stdin'),
   repeat: numberOr('run it this many times in each worker [1]', 1, 1, TIMES_MAX),
   concurrency: numberOr('run it in this many workers at the same time [1]', 1, 1, TIMES_MAX),
-  'keep-going': flag('go on after a failure'),
+  'keep-going': flag('continue after a failure'),
 };
 
 export const SCRIPTS: CommandRows = {
@@ -40,7 +40,7 @@ export const SCRIPTS: CommandRows = {
   }),
 
   shell: command({
-    about: 'type commands one by one',
+    about: 'start an interactive shell',
     uses: [...READS_KEYS, ...CHANGES],
     more: 'Without a terminal it reads commands from stdin. HELP lists them.',
     run: (context, _, { shell }) => shell(context),

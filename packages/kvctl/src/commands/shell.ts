@@ -30,7 +30,7 @@ const HELP = {
   STATUS: 'show the replicas',
   HELP: 'show this help',
   'lease, log, …': 'run any other command of kvctl, as kvctl --help lists them',
-  EXIT: 'leave (also QUIT, Ctrl-D)',
+  EXIT: 'exit the shell (also QUIT, Ctrl-D)',
 };
 
 export async function shell(context: Context, runCommand: RunCommand): Promise<ExitCode> {
@@ -83,7 +83,7 @@ class Shell {
       },
     });
     lines.on('history', (history: string[]) => saveHistory(history));
-    this.context.out.note('Connected. HELP lists the commands, EXIT leaves.');
+    this.context.out.note('Connected. HELP lists the commands, EXIT quits.');
     // Ctrl-C right after a line applies to that line, even if it has not started.
     lines.on('line', () => (this.running ??= new AbortController()));
     // Without a listener Ctrl-C would end the shell.
@@ -116,7 +116,7 @@ class Shell {
     try {
       // Invalid UTF-8 has been replaced by U+FFFD at this point, which would address a different key (bytes.ts).
       if (line.includes('\uFFFD'))
-        throw usage('the line is not UTF-8 text, or contains U+FFFD; --hex and --base64 take any bytes');
+        throw usage('the line is not UTF-8 text, or contains U+FFFD; use --hex or --base64 for binary data');
       if (isOperation(line)) {
         await this.operation(line, signal);
         return false;
@@ -171,8 +171,8 @@ class Shell {
   private async command(words: readonly string[], running: AbortController): Promise<ExitCode> {
     const [name = '', ...rest] = words;
     const command = name.toLowerCase();
-    if (NOT_IN_SHELL.includes(command)) throw usage(`kvctl shell has no command ${command}`);
-    if (words.includes('-')) throw usage('the shell reads stdin itself: name a file');
+    if (NOT_IN_SHELL.includes(command)) throw usage(`${command} is not available in kvctl shell`);
+    if (words.includes('-')) throw usage('the shell reads stdin itself: specify a file');
     const onInterrupt = (): void => running.abort();
     const parts = { client: this.client, clientKey: this.context.clientKey, stop: running.signal };
     process.on('SIGINT', onInterrupt);

@@ -78,7 +78,7 @@ export const SNAPSHOT: CommandRows = {
   }),
 
   'snapshot restore <file>': command({
-    about: 'make a new cluster from a backup',
+    about: 'create a new cluster from a backup',
     uses: [],
     has: { file: backup, ...NEW_CLUSTER },
     run: (context, { file, data, peers: members, revisionStep }) =>
@@ -133,10 +133,10 @@ async function saveFromAny(
       if (stop.by !== null || !isReplicaError || (isBegun && sink === null) || i + 1 === endpoints.length)
         throw error;
       await sink?.restart();
-      out.note(`kvctl: ${error.message}; asking the next replica`);
+      out.note(`kvctl: ${error.message}; trying the next replica`);
     }
   }
-  throw unavailable('no replica was asked');
+  throw unavailable('no replica was contacted');
 }
 
 /** The JSON object that `snapshot save` and `snapshot status` print. */

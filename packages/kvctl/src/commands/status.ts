@@ -82,7 +82,7 @@ export async function status(context: Context, signal = context.stop): Promise<E
   )
     throw new KvdError(
       'KVD_UNAUTHENTICATED',
-      'this cluster tells only those with a token: --token-file, or KVCTL_TOKEN',
+      'this cluster requires authentication: use --token-file or KVCTL_TOKEN',
     );
   if (context.out.format === 'text' && reports.every(({ error }) => error === REFUSED)) {
     context.out.negative('KVD_UNAVAILABLE', context.nobody);
@@ -287,10 +287,10 @@ function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNote
 
 /** Formats the free disk space of a replica that has released its reserve. */
 function freeSpaceText(report: ReplicaReport): string {
-  const room = `${mebibytes(numberOf(report, 'roomLeftBytes'))} of room left`;
+  const room = `${mebibytes(numberOf(report, 'roomLeftBytes'))} of disk space left`;
   return textOf(report, 'role') === 'stopped'
     ? `${room}: its disk is full`
-    : `${room}: it lives on its reserve`;
+    : `${room}: it is using its disk reserve`;
 }
 
 const BEHIND_SLOTS = 100;

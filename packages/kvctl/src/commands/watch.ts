@@ -1,7 +1,7 @@
 /** `kvctl watch`: prints a line, or runs a program, for each event as it arrives. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { CONNECTS_KEYS } from '../cli/define/globals.js';
-import { flag, maybe, number, program, text } from '../cli/option-kinds.js';
+import { flag, maybe, number, program } from '../cli/option-kinds.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import { defined } from '../context.js';
 import { unavailable, usage } from '../errors.js';
@@ -16,14 +16,14 @@ export const WATCH: CommandRows = {
       key: maybe('watch this key [all keys]'),
       program,
       prefix: maybe('watch all keys with this prefix'),
-      from: maybe('begin at this key'),
+      from: maybe('start at this key'),
       to: maybe('end before this key'),
-      'from-revision': number('begin at this revision, which may be in the past [now]'),
+      'from-revision': number('start at this revision, which may be in the past [now]'),
       previous: flag('show the previous value, too'),
-      limit: number('end after this many events [never]'),
-      'keep-going': flag('go on when the program fails'),
+      limit: number('exit after this many events [no limit]'),
+      'keep-going': flag('continue when the program fails'),
     },
-    more: 'With a program (kvctl watch KEY -- CMD …) it runs that for each event.',
+    more: 'With a program (kvctl watch KEY -- CMD …) it runs the program for each event.',
     run: async (context, { key, fromRevision, previous, ...args }) => {
       const given = context.range(args);
       if (key !== undefined && Object.keys(given).length > 0)
@@ -42,8 +42,8 @@ export const WATCH: CommandRows = {
         const begun = new AbortController();
         const late = sleep(context.timeoutMs, null, { signal: begun.signal });
         const after = await Promise.race([events.started, late]).finally(() => begun.abort());
-        if (after === null) throw unavailable(`no replica began the watch within ${context.timeoutMs} ms`);
-        context.out.note(`kvctl: watching from revision ${after + 1} on`);
+        if (after === null) throw unavailable(`no replica started the watch within ${context.timeoutMs} ms`);
+        context.out.note(`kvctl: watching from revision ${after + 1}`);
         return emitEach(context, args, stop, events, (event) => ({
           json: eventFields(event),
           text: `${event.modRevision}\t${eventText(event, context.encoding)}`,

@@ -45,8 +45,8 @@ export function timelineText(line: SlotLine, about: Change | null): string {
   const what = `${about === null ? contentOf(line) : changeText(about)}${number}`;
   if (slot === null) {
     return [
-      `${what}, at ${time ?? 'a time that nobody knows'}.`,
-      'How it went through the replicas is forgotten: each remembers its latest slots only, until it is restarted.',
+      `${what}, at ${time ?? 'an unknown time'}.`,
+      'Its timeline is no longer available: each replica keeps only its latest slots, until it is restarted.',
     ].join('\n');
   }
   const moments = timelineEventsOf(line);
@@ -55,8 +55,10 @@ export function timelineText(line: SlotLine, about: Change | null): string {
   if (first === undefined) {
     const leader = line.ballot?.split('.')[1];
     const who =
-      leader === undefined || time === undefined ? '' : ` Replica ${leader} led, and took it up at ${time}.`;
-    lines.push(`No replica remembers when it got where.${who}`);
+      leader === undefined || time === undefined
+        ? ''
+        : ` Replica ${leader} was the leader, and proposed it at ${time}.`;
+    lines.push(`No replica has a timeline for it.${who}`);
   }
   return [`${what}, in slot ${slot} of the log.`, ...lines, ...replicas.flatMap(missingStagesOf)].join('\n');
 }
@@ -64,11 +66,11 @@ export function timelineText(line: SlotLine, about: Change | null): string {
 function contentOf({ value, commands }: SlotLine): string {
   switch (value) {
     case 'noop':
-      return 'Nothing: a new leader filled a gap';
+      return 'A no-op: a new leader filled a gap';
     case 'configuration':
-      return 'A change of the members';
+      return 'A membership change';
     case null:
-      return 'Something that the log of this replica does not have, or no longer';
+      return 'A value that is not, or no longer, in the log of this replica';
     case 'batch':
       return commands.length === 1 ? changeText(commands[0] ?? { kind: 'nothing' }) : batchText(commands);
   }
@@ -104,11 +106,11 @@ const safe = (text: string): string => printable(Buffer.from(text));
 function timelineEventsOf({ replicas, ballot, commands }: SlotLine): TimelineEvent[] {
   const others = commands.length > 1 ? 'the first of its batch' : 'it';
   const texts: Readonly<Record<Stage, (id: number) => string>> = {
-    arrived: (id) => `${others} came to replica ${id}, the leader`,
+    arrived: (id) => `${others} arrived at replica ${id}, the leader`,
     proposed: (id) => `replica ${id} proposed it to all${ballot === null ? '' : `, at ballot ${ballot}`}`,
     accepted: (id) => `replica ${id} accepted it`,
-    durable: (id) => `it was on the disk of replica ${id}`,
-    chosen: (id) => `replica ${id} knew that a majority has it: it is chosen`,
+    durable: (id) => `replica ${id} wrote it to disk`,
+    chosen: (id) => `replica ${id} learned that a majority has it: it is chosen`,
     applied: (id) => `replica ${id} applied it`,
   };
   const stages = Object.keys(texts) as Stage[];
@@ -130,10 +132,10 @@ function clockText(atMs: number, index: number, first: TimelineEvent | undefined
 
 /** The steps that a replica has not reported for the slot. */
 function missingStagesOf({ id, silent, accepted, durable, chosen, applied }: ReplicaTimes): string[] {
-  if (silent === true) return [`Replica ${id} does not answer.`];
+  if (silent === true) return [`Replica ${id} does not respond.`];
   if (applied !== null) return [];
   if (chosen !== null) return [`Replica ${id} has not applied it, or keeps no state.`];
-  if (durable !== null) return [`Replica ${id} has it on disk, and has not heard that it is chosen.`];
-  if (accepted !== null) return [`Replica ${id} waits for its disk.`];
-  return [`Replica ${id} remembers nothing of it: it did not get it, or has been restarted since.`];
+  if (durable !== null) return [`Replica ${id} has it on disk, but has not learned that it is chosen.`];
+  if (accepted !== null) return [`Replica ${id} is waiting for its disk.`];
+  return [`Replica ${id} has no record of it: it did not receive it, or has been restarted since.`];
 }

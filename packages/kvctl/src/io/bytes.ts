@@ -13,7 +13,7 @@ export function parseBytes(text: string, encoding: Encoding): Uint8Array {
   if (encoding === 'text') {
     // Node.js replaces bytes that are not UTF-8 with U+FFFD. Different keys would become the same one.
     if (text.includes('\uFFFD'))
-      throw usage(`'${text}' is not UTF-8 text, or contains U+FFFD; --hex and --base64 take any bytes`);
+      throw usage(`'${text}' is not UTF-8 text, or contains U+FFFD; use --hex or --base64 for binary data`);
     return Buffer.from(text, 'utf8');
   }
   if (encoding === 'hex') {

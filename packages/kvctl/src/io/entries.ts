@@ -107,6 +107,6 @@ function stepResultText(done: TxnStepResult): string {
  * different time zone.
  */
 export function pointInTimeText(revision: number, madeMs: number | null | undefined, atMs?: number): string {
-  const made = typeof madeMs === 'number' ? `, made ${timeOf(madeMs)}` : '';
-  return `revision ${revision}${made}${atMs === undefined ? '' : `, the last one until ${timeOf(atMs)}`}`;
+  const made = typeof madeMs === 'number' ? `, created ${timeOf(madeMs)}` : '';
+  return `revision ${revision}${made}${atMs === undefined ? '' : `, the latest as of ${timeOf(atMs)}`}`;
 }

@@ -62,7 +62,7 @@ export class Output {
     const { outcome, operationId: id } = error instanceof KvdError ? error : ({} as Partial<KvdError>);
     if (this.format === 'json') return this.note(JSON.stringify({ code, message, outcome, operation: id }));
     this.note(code === 'KVCTL_USAGE' ? `kvctl: ${message}` : `kvctl: ${where}${code}: ${what}`);
-    if (id !== undefined) this.note(`kvctl: find out whether it was done: kvctl outcome ${id}`);
+    if (id !== undefined) this.note(`kvctl: to find out whether it was applied: kvctl outcome ${id}`);
   }
 }
 

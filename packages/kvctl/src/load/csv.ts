@@ -51,7 +51,7 @@ export function readTable(text: string, encoding: Encoding, separators?: string[
     .slice(0, -1);
   const title = above.findIndex((row) => /[^\s,;|"]/.test(row) && !row.startsWith('sep='));
   const notes =
-    title < 0 ? [] : [{ line: title + 1, note: `left out the text above the header: ${above[title]}` }];
+    title < 0 ? [] : [{ line: title + 1, note: `ignored the text above the header: ${above[title]}` }];
   const rows = splitRows(text, header);
   if (!Array.isArray(rows)) return [rows];
   const [{ cells: head } = { cells: [] }, ...rest] = rows;
@@ -61,7 +61,7 @@ export function readTable(text: string, encoding: Encoding, separators?: string[
   const twice = FIELDS.find((name) => columns.indexOf(name) !== columns.lastIndexOf(name));
   if (twice !== undefined) return [{ line, problem: `two columns are called ${twice}` }];
   const others = names.filter((name, index) => columns[index] === undefined && name !== '');
-  if (others.length > 0) notes.push({ line, note: `left out other columns: ${others.join(', ')}` });
+  if (others.length > 0) notes.push({ line, note: `ignored other columns: ${others.join(', ')}` });
   // If the header has spaces around its names, spaces in the rows may also be only for alignment.
   if (head.some(({ hasEdges }) => hasEdges)) notes.push(...noteOnBlanks(rest, columns));
   return [...notes, ...rest.flatMap((row) => readRow(row, columns, separator, encoding))];
@@ -144,7 +144,7 @@ function noteOnBlanks(rows: readonly Row[], columns: Columns): LineNote[] {
     );
     if (cell !== undefined)
       return [
-        { line, note: `the blanks in '${cell.text}' are stored, too: only beside quotes they mean nothing` },
+        { line, note: `the spaces in '${cell.text}' are also stored: spaces are ignored only around quotes` },
       ];
   }
   return [];

@@ -23,14 +23,14 @@ const FORMAT_DETECTORS = new Map<LoadFormat, (text: string) => boolean>([
 ]);
 
 const UNKNOWN =
-  'not JSON, not a table with the columns key and value, and not NAME=value; say what it is with --format';
+  'not JSON, not a table with the columns key and value, and not NAME=value; specify the format with --format';
 
 /** Reads the file strictly in the format that its name implies. */
 export async function readNamed(format: LoadFormat, source: Source): Promise<LoadItem[]> {
   if (format === 'json') return parseAs('auto', source);
   // The INI and .properties parsers would accept the lines of a dump and produce garbage.
   if ((format === 'ini' || format === 'properties') && isDump(source.text))
-    return [{ line: 1, problem: `it is JSON, but its name says ${format}`, isFatal: true }];
+    return [{ line: 1, problem: `it is JSON, but its extension indicates ${format}`, isFatal: true }];
   const items = await parseAs(format, source);
   const isSettings = format !== 'csv' && format !== 'tsv' && format !== 'env';
   return isSettings ? [{ line: 1, note: `read as ${format}` }, ...items] : items;
@@ -62,7 +62,7 @@ export async function readUnnamed(source: Source): Promise<LoadItem[]> {
   }
   const other = others.find(({ items }) => !haveSameEntries(items, first.items));
   if (other === undefined) return [{ line: 1, note: `read as ${first.format}` }, ...first.items];
-  const problem = `--format ${first.format} and --format ${other.format} read different entries from it; say which is meant`;
+  const problem = `--format ${first.format} and --format ${other.format} read different entries from it; specify one of them`;
   return [{ line: 1, problem, isFatal: true }];
 }
 

@@ -57,7 +57,7 @@ function readField(fields: JsonFields, field: string, encoding: Encoding, name?:
     throw new Error(
       isText
         ? `both "${field}" and "${inBase64}" are given`
-        : `neither "${field}" nor "${inBase64}" is there`,
+        : `neither "${field}" nor "${inBase64}" is present`,
     );
   const given = isText ? field : inBase64;
   const text = fields[given];
@@ -66,7 +66,7 @@ function readField(fields: JsonFields, field: string, encoding: Encoding, name?:
   // A lone surrogate cannot be encoded as UTF-8, and would silently become another character.
   if (!text.isWellFormed())
     throw new Error(
-      `"${name}" has half of a surrogate pair, which is not valid text; base64 takes any bytes`,
+      `"${name}" has half of a surrogate pair, which is not valid text; use base64 for binary data`,
     );
   if (isText && encoding === 'text') return Buffer.from(text);
   try {
@@ -77,7 +77,7 @@ function readField(fields: JsonFields, field: string, encoding: Encoding, name?:
 }
 
 function whyNoText(value: unknown, field: string): string {
-  if (value === null) return 'null, not text: leave it out';
+  if (value === null) return 'null, not text: omit it';
   const type = Array.isArray(value)
     ? 'a list'
     : typeof value === 'object'

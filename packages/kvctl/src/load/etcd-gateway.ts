@@ -159,7 +159,7 @@ export class EtcdGateway {
       return { statusCode: response.statusCode, text: await textOfStream(response) };
     } catch (error) {
       if (this.stop?.aborted) throw error;
-      const why = late.aborted ? `no answer within ${TIMEOUT_MS / 1_000} s` : whyNot(errorMessage(error));
+      const why = late.aborted ? `no response within ${TIMEOUT_MS / 1_000} s` : whyNot(errorMessage(error));
       throw unavailable(`${this.name}: ${why || 'no connection'}`);
     }
   }
@@ -171,14 +171,15 @@ export class EtcdGateway {
   }
 
   private strange(why: string): CliError {
-    return refused(`${this.name} does not answer as etcd does: ${why}`);
+    return refused(`${this.name} sent an invalid response: ${why}`);
   }
 }
 
 /** Adds the relevant option to an OpenSSL certificate error. */
 function whyNot(message: string): string {
-  if (/alert certificate required/.test(message)) return 'it asks for a certificate: --from-cert, --from-key';
-  return /certificate/.test(message) ? `${message}: --from-ca names the file with its CA` : message;
+  if (/alert certificate required/.test(message))
+    return 'it requires a client certificate: use --from-cert and --from-key';
+  return /certificate/.test(message) ? `${message}: specify its CA file with --from-ca` : message;
 }
 
 /** The text in a field of JSON. */

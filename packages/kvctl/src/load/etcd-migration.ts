@@ -56,7 +56,7 @@ export class EtcdMigration {
       return this;
     } catch (error) {
       if (error instanceof Error && this.moved > 0)
-        error.message += `. ${this.moved} keys are moved; the same command goes on from there`;
+        error.message += `. ${this.moved} keys were migrated; run the same command again to resume`;
       throw error;
     }
   }
@@ -185,7 +185,7 @@ export class EtcdMigration {
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;
       if (error.code === 'KVD_LEVEL_TOO_LOW')
-        throw refused(`leases cannot be moved while a member runs an older version: ${error.message}`);
+        throw refused(`leases cannot be migrated while a member runs an older version: ${error.message}`);
       if (error.code !== 'KVD_LEASE_EXISTS') throw error;
     }
     return true;

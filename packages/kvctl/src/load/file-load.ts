@@ -105,7 +105,7 @@ export class FileLoad {
     const advice =
       this.loaded === 0
         ? 'Nothing is stored.'
-        : `${stored} stored; once the line is right, go on with: ${this.again} --from-line ${line}`;
+        : `${stored} stored; fix the line, then resume with: ${this.again} --from-line ${line}`;
     if (error instanceof Error) error.message = `${nameOf(file)}: line ${line}: ${error.message}. ${advice}`;
     throw error;
   }
@@ -116,9 +116,9 @@ export class FileLoad {
     yield* notes;
     if (this.noteCount > NOTES_MAX) yield `… and ${this.noteCount - NOTES_MAX} more such lines`;
     if (places.count > 0)
-      yield `left out, because only the owner of a lock or an election can use them: ${places.text}`;
+      yield `skipped, because only the owner of a lock or an election can use them: ${places.text}`;
     if (leased.count > 0)
-      yield `left out, because they had a lease: ${leased.text}; to load them with a new lease: ${this.again} --lease "$(kvctl lease grant SECONDS)"`;
+      yield `skipped, because they had a lease: ${leased.text}; to load them with a new lease: ${this.again} --lease "$(kvctl lease grant SECONDS)"`;
   }
 
   private note(line: number, text: string): void {
@@ -131,7 +131,7 @@ export class FileLoad {
     const name = key.toString('latin1');
     const before = this.lines.get(name);
     if (before !== undefined)
-      this.note(line, `${printable(key)} is there twice: this value counts, not that of line ${before}`);
+      this.note(line, `${printable(key)} is a duplicate: this value replaces that of line ${before}`);
     if (before !== undefined || this.lines.size < KEYS_REMEMBERED_MAX) this.lines.set(name, line);
   }
 }

@@ -116,7 +116,7 @@ function withoutComment(written: string, line: number, notes: LineNote[]): strin
   const comment = COMMENT.exec(written.replace(QUOTED_PART, (part) => '"'.repeat(part.length)));
   if (comment === null) return written;
   const shown = shortened(written.slice(comment.index).trim());
-  notes.push({ line, note: `left out the comment '${shown}'; in quotes it is part of the value` });
+  notes.push({ line, note: `ignored the comment '${shown}'; in quotes it is part of the value` });
   return written.slice(0, comment.index).trim();
 }
 

@@ -34,7 +34,7 @@ export async function* readJsonLines(
     try {
       yield isUtf8(bytes)
         ? entryOf(parseJson(text), line, encoding)
-        : { line, problem: `${whyNoUtf8(bytes)}; keyBase64 and valueBase64 take any bytes` };
+        : { line, problem: `${whyNoUtf8(bytes)}; use keyBase64 and valueBase64 for binary data` };
     } catch (error) {
       yield { line, problem: notJson(error).why };
     }
@@ -106,7 +106,7 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
         else
           settings.note(
             reader.lineAt(nameAt),
-            `left out ${shortened(name)}: it is there twice, and the later one counts`,
+            `skipped ${shortened(name)}: it is a duplicate, and the later one is used`,
           );
       }
     } else if (node.type === 'array' && node.items.length > 0)

@@ -34,7 +34,7 @@ type Pair = readonly [line: number, ...keyAndValue: (string | undefined)[]];
  * guessed, a key without a slash among keys with one is also treated as such a line.
  */
 function listing(pairs: readonly Pair[], settings: SettingsFlattener, exact: string, isGuess: boolean): void {
-  const doubt = `values of several lines cannot be told from keys in this text; load reads them from ${exact}`;
+  const doubt = `multi-line values cannot be distinguished from keys in this text; load reads them from ${exact}`;
   const [folder] = /^\/?[^/]+\//.exec(pairs[0]?.[1] ?? '') ?? [];
   let before = '';
   settings.note(1, doubt);
@@ -43,7 +43,7 @@ function listing(pairs: readonly Pair[], settings: SettingsFlattener, exact: str
       Buffer.from(key).compare(Buffer.from(before)) > 0 && !(isGuess && folder && !key.includes('/'));
     const isInPlace = isInOrder || (folder && key.startsWith(folder) && before.startsWith(folder));
     if (text === undefined || !isInPlace || /^[\s"{}[\]]/.test(key))
-      throw new TextError(`no key with its value begins here: ${doubt}`, line);
+      throw new TextError(`expected a key and its value: ${doubt}`, line);
     before = key;
     settings.add({ line, path: [key], text });
   }

@@ -81,7 +81,7 @@ export class SettingsFlattener {
       );
     if (document !== undefined) this.claim(setting, document);
     if (value === null) {
-      if (key !== '') this.note(line, `left out ${shortened(key)}: it is null or empty`);
+      if (key !== '') this.note(line, `skipped ${shortened(key)}: it is null or empty`);
       return;
     }
     this.checkCollision(key, setting);
@@ -95,7 +95,7 @@ export class SettingsFlattener {
   /** Adds a note for the first nested path that became a directory, and for the first list. */
   private explain(key: string, path: Path, line: number): void {
     const isInList = path.some((name) => typeof name === 'number');
-    const rule = isInList ? 'items of lists are numbered' : 'paths are folders';
+    const rule = isInList ? 'list items are numbered' : 'nested names are joined with slashes';
     if ((!isInList && path.length === 1) || this.explained.has(rule)) return;
     this.explained.add(rule);
     this.note(line, `${rule}: ${shortened(path.join(' > '))} became the key ${shortened(key)}`);

@@ -114,7 +114,7 @@ class Resolver {
     if (value === undefined)
       throw this.error(node, `not YAML: ${alias} has no anchor before it in its document`);
     if (value === null)
-      throw this.error(node, `${alias} is inside the value that it refers to, which gives endless levels`);
+      throw this.error(node, `${alias} is inside the value that it refers to, which would nest without end`);
     this.repeat(value.size, node);
     return value;
   }
@@ -172,7 +172,7 @@ class Resolver {
       const value = this.resolve(valueNode);
       if (!isMergeKey(key)) {
         if (ownNames.has(name))
-          throw this.error(key, `not YAML: ${shortened(name) || 'the empty name'} is there twice`);
+          throw this.error(key, `not YAML: ${shortened(name) || 'the empty name'} is defined twice`);
         ownNames.add(name);
         children.set(name, { line, value });
         continue;

@@ -65,7 +65,7 @@ export class MembersClient {
 
   private async exchange(query: MembersQuery | null): Promise<MembersReport> {
     const deadlineMs = performance.now() + this.timeoutMs;
-    let failure: unknown = unavailable('no replica was asked');
+    let failure: unknown = unavailable('no replica was contacted');
     let tried = 0;
     do {
       try {

@@ -16,7 +16,7 @@ export function progressOf(change: MemberChange, report: MembersReport, leaderBe
   if (open !== null) return { isDone: false, detail: '', ...open };
   const configuration = `the configuration of slot ${report.slot}`;
   if (change.type === 'move-leader') return { isDone: true, stage: '', detail: '' };
-  if (!report.inForce) return { isDone: false, stage: `${configuration} comes into force`, detail: '' };
+  if (!report.inForce) return { isDone: false, stage: `${configuration} takes effect`, detail: '' };
   if (!report.done) return { isDone: false, stage: `${configuration} becomes known to a quorum`, detail: '' };
   return { isDone: true, stage: '', detail: '' };
 }
@@ -51,7 +51,7 @@ function pendingStep(change: MemberChange, report: MembersReport, leaderBefore: 
       const { leader } = report;
       const hasMoved =
         change.replicaId === 0 ? leader !== 0 && leader !== leaderBefore : leader === change.replicaId;
-      return hasMoved ? null : { stage: 'the leadership moves' };
+      return hasMoved ? null : { stage: 'leadership is transferred' };
     }
   }
 }

@@ -12,7 +12,7 @@ export function membersText(report: MembersReport): string {
     table.push([String(id), address, roleText(member), reachable ? 'yes' : 'NO', lagText(lag), note]);
   }
   for (const { id, address, witness, lag } of report.waiting) {
-    const note = `waits to be added: kvctl member add ${id}`;
+    const note = `waiting to be added: kvctl member add ${id}`;
     table.push([String(id), address, witness ? 'waiting (witness)' : 'waiting', 'yes', lagText(lag), note]);
   }
   return [table.toString(), ...quorumSummaryText(report)].join('\n');
@@ -22,7 +22,7 @@ export function membersText(report: MembersReport): string {
 export function quorumSummaryText({ tolerance, slot, inForce, done, readmit }: MembersReport): string[] {
   const state = done
     ? ''
-    : `; the configuration of slot ${slot} is ${inForce ? 'not done' : 'not in force'} yet`;
+    : `; the configuration of slot ${slot} is ${inForce ? 'not done' : 'not in effect'} yet`;
   const manual = readmit === 'manual' ? ['replicas that lose their disk wait for kvctl member readmit'] : [];
   return [`${quorumText(tolerance)}${state}`, toleranceText(tolerance), ...manual];
 }
@@ -34,7 +34,7 @@ export function quorumText({ voters, acceptQuorum, prepareQuorum }: Tolerance): 
 
 export function toleranceText({ crashes, lostDisks, crashesNow }: Tolerance): string {
   const disks = lostDisks === 1 ? '1 disk' : `${atLeast0(lostDisks)} disks`;
-  const all = `survives the crash of ${atLeast0(crashes)}, the loss of ${disks}`;
+  const all = `tolerates the crash of ${atLeast0(crashes)}, the loss of ${disks}`;
   if (crashesNow < 0) return `${all}; now: NO QUORUM can be reached`;
   return crashesNow === crashes ? all : `${all}; now: the crash of ${crashesNow}`;
 }
@@ -57,7 +57,7 @@ export function planText(report: MembersReport): string {
 }
 
 function stepLines(step: PlanStep, number: number): string[] {
-  const force = step.forceable ? ' (--force does it anyway)' : '';
+  const force = step.forceable ? ' (--force overrides this)' : '';
   const during = toleranceText(step.during);
   const after = toleranceText(step.after);
   return [
@@ -88,7 +88,7 @@ export function doneText(change: MemberChange, report: MembersReport): string {
     case 'accept-quorum':
       return quorumText(report.tolerance);
     case 'move-leader':
-      return `replica ${report.leader} leads`;
+      return `replica ${report.leader} is the leader`;
   }
 }
 

@@ -32,10 +32,10 @@ export async function moveLeader(
       throw error;
     });
     const report = await client.ask().catch((error: Error) => {
-      throw new KvdError('KVD_OUTCOME_UNKNOWN', `it is not known which replica leads now: ${error.message}`);
+      throw new KvdError('KVD_OUTCOME_UNKNOWN', `the current leader is unknown: ${error.message}`);
     });
     const { isDone } = progressOf(change, report, leaderBefore);
-    // A leader that has just been elected has not heard from all members yet, so the answer knows them better.
+    // A leader that has just been elected has not heard from all members yet, so the response to the transfer is more complete.
     if (isDone && answer?.leader === report.leader) return { hasMoved: true, report: answer };
     if (isDone) return { hasMoved: true, report: { ...report, message: answer?.message ?? '' } };
     if (attempt === ATTEMPTS_MAX || !mayRepeat()) return { hasMoved: false, report };

@@ -1,7 +1,6 @@
 /** Prints a line, or runs a program, for each watch event or journal entry as it arrives. */
 import type { JsonFields } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
-import { number, program, text } from '../cli/option-kinds.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';
 import { runProgram } from './program.js';
@@ -52,7 +51,7 @@ export async function emitEach<T>(
       });
       exitCode ||= ended;
       if (ended !== 0) {
-        out.note(`kvctl: ${words[0]} ended with ${ended} at ${output.place}`);
+        out.note(`kvctl: ${words[0]} exited with ${ended} at ${output.place}`);
         if (!keepGoing) break;
       }
     }

@@ -98,7 +98,7 @@ export async function runProgram({ words, env, input, permit, stop, out }: Progr
 async function endBackgroundProcesses(processTree: ProcessTree, file: string, out: Output): Promise<void> {
   let left: number[] = [];
   if (await until(SETTLE_MS, () => (left = processTree.alive(true)).length === 0, SETTLE_MS / 10)) return;
-  out.note(`kvctl: ${file} has ended; its background processes are ended, too (process ${left.join(', ')})`);
+  out.note(`kvctl: ${file} has exited; terminating its background processes (process ${left.join(', ')})`);
   await processTree.end(END_MS, { sparesDaemons: true });
 }
 

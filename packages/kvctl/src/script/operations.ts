@@ -45,7 +45,7 @@ const bytes: Operand<Bytes> = (word, { encoding }) =>
 const bytesOrNone: Operand<Bytes | null> = (word, how) => (how.isNone ? null : bytes(word, how));
 const int64: Operand<bigint> = (word, { op }) => {
   const number = parseInt64(word);
-  if (number === null) throw usage(`${op}: '${word}' is not a whole number of 64 bits`);
+  if (number === null) throw usage(`${op}: '${word}' is not a 64-bit integer`);
   return number;
 };
 const transaction: Operand<TxnParts> = (word, { op, encoding }) => {
@@ -95,9 +95,9 @@ export const OPERATIONS = new Map<string, Operation>(
       about: 'read a value',
       has: { key: bytes },
       run: async ({ key }, executor) => {
-        executor.lastGet = 'the GET before it failed';
+        executor.lastGet = { type: 'none', reason: 'the preceding GET failed' };
         const value = (await executor.client.get(key, executor.reading))?.value ?? null;
-        executor.lastGet = value;
+        executor.lastGet = { type: 'read', value };
         return value === null
           ? done({ value }, '(absent)')
           : done(bytesField('value', value), printable(value));
@@ -150,7 +150,7 @@ export const OPERATIONS = new Map<string, Operation>(
     }),
     ADD: operation({
       words: 'key number',
-      about: 'add to the number that is the value',
+      about: 'add to an integer value',
       has: { key: bytes, delta: int64 },
       run: async ({ key, delta }, { client, writing }) => {
         const { revision, value } = await client.add(key, delta, writing);
@@ -183,16 +183,17 @@ export const OPERATIONS = new Map<string, Operation>(
       words: 'value',
       about: "check that the last GET found this value; NONE: no key ('NONE' in quotes is a value)",
       has: { value: bytesOrNone },
-      run: async ({ value }, { lastGet: last }) => {
+      run: async ({ value }, { lastGet }) => {
         const wanted = typedField('value', value ?? 'NONE');
-        if (typeof last === 'string') return done({ ...wanted, ok: false }, last, last);
+        if (lastGet.type === 'none') return done({ ...wanted, ok: false }, lastGet.reason, lastGet.reason);
+        const last = lastGet.value;
         const isLast = (typed: Bytes | null): boolean =>
           typed === null || last === null ? typed === last : Buffer.from(typed).equals(last);
         if (isLast(value)) return done({ ...wanted, ok: true }, 'as expected');
         // In quotes, '\n' is two characters, as in a shell.
         const hint =
           typeof value === 'string' && isLast(value.replaceAll('\\n', '\n'))
-            ? `; a line end is written $'\\n'`
+            ? `; a newline is written $'\\n'`
             : '';
         const mismatch = `expected ${shown(value)}, found ${shown(last)}${hint}`;
         return done(
@@ -204,7 +205,7 @@ export const OPERATIONS = new Map<string, Operation>(
     }),
     SLEEP: operation<{ ms: number }>({
       words: 'ms',
-      about: 'wait for so many milliseconds',
+      about: 'wait for this many milliseconds',
       has: { ms: (word) => wholeNumber('SLEEP', word, 0, SLEEP_MS_MAX) },
       run: ({ ms }, { reading }) => sleep(ms, done({}, ''), reading),
     }),
@@ -247,7 +248,7 @@ export function parseOperation(
   const isFew = given.length < words.filter((word) => !word.startsWith('[')).length;
   if (isFew || given.length > words.length) {
     const form = op === 'TXN' ? '{"if":[…],"then":[…],"else":[…]}' : row.words;
-    throw new OperationError(`too ${isFew ? 'few' : 'many'} words; write it like this: ${op} ${form}`);
+    throw new OperationError(`too ${isFew ? 'few' : 'many'} arguments; usage: ${op} ${form}`);
   }
   try {
     const operands = Object.entries(row.has).map(([field, read], index) => {
@@ -279,10 +280,14 @@ export function operationText({ op, ...operands }: ScriptOperation): string {
   return op === 'SCAN' ? line.trimEnd() : line;
 }
 
+/** The value that the last GET found (null if the key was absent), or why EXPECT has nothing to compare. */
+type LastGet =
+  | { readonly type: 'read'; readonly value: Uint8Array | null }
+  | { readonly type: 'none'; readonly reason: string };
+
 /** Runs one operation at a time, and remembers what the next ones need. */
 export class Executor {
-  /** The value that the last GET found, or why there is none to compare. */
-  lastGet: Uint8Array | null | string = 'there was no GET before it';
+  lastGet: LastGet = { type: 'none', reason: 'there was no preceding GET' };
   /** The options of the operation in progress. */
   reading: { readonly signal?: AbortSignal } = {};
   /** WATCH has shown or skipped all revisions up to this one. */

@@ -1,5 +1,4 @@
 /** Parses a script for `kvctl run` into operations, with their line numbers. Pure. */
-import { text } from '../cli/option-kinds.js';
 import type { Encoding } from '../io/bytes.js';
 import { OperationError, parseLine, type ScriptOperation } from './operations.js';
 import { WordsError } from './words.js';

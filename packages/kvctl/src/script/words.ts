@@ -120,7 +120,7 @@ function unescaped(text: string, start: number): string {
   return text.replace(/\\([^])/g, (_, c: string, offset: number) => {
     const meant = ESCAPES[c];
     if (meant === undefined)
-      throw new WordsError(`\\${c} in column ${start + offset + 1} is none of \\n \\r \\t \\\\ \\' \\"`);
+      throw new WordsError(`\\${c} in column ${start + offset + 1} is not one of \\n \\r \\t \\\\ \\' \\"`);
     return meant;
   });
 }

@@ -4,7 +4,7 @@ import { DEFAULT_ENDPOINT, DEFAULT_TIMEOUT_MS, type GlobalArgs } from '../../con
 import { number } from '../option-kinds.js';
 
 const TIMEOUT_MS_MAX = 3_600_000;
-const GROUP = 'Options of most commands:';
+const GROUP = 'Global options:';
 
 export const TLS = ['tls-ca', 'tls-cert', 'tls-key'] as const;
 const KEYS = ['hex', 'base64'] as const;
@@ -37,45 +37,45 @@ const stringOption = (describe: string, fallback?: string): Options => ({
 const options = (): Readonly<Record<GlobalOption | 'output' | 'token-file', Options>> => ({
   endpoints: {
     ...stringOption(
-      `ask these replicas, HOST:PORT,…; one is enough [KVCTL_ENDPOINTS, or ${DEFAULT_ENDPOINT}]`,
+      `replicas to connect to, HOST:PORT,…; one is enough [KVCTL_ENDPOINTS, or ${DEFAULT_ENDPOINT}]`,
       process.env.KVCTL_ENDPOINTS || DEFAULT_ENDPOINT,
     ),
     alias: 'e',
   },
   'tls-ca': stringOption(
-    'connect by TLS, to replicas with a certificate of the CA in this file [KVCTL_TLS_CA]',
+    'connect with TLS, and verify the replicas against the CA in this file [KVCTL_TLS_CA]',
     process.env.KVCTL_TLS_CA,
   ),
-  'tls-cert': stringOption(
-    'show the replicas the certificate in this file [KVCTL_TLS_CERT]',
-    process.env.KVCTL_TLS_CERT,
+  'tls-cert': stringOption('client certificate file [KVCTL_TLS_CERT]', process.env.KVCTL_TLS_CERT),
+  'tls-key': stringOption(
+    'private key file of the client certificate [KVCTL_TLS_KEY]',
+    process.env.KVCTL_TLS_KEY,
   ),
-  'tls-key': stringOption('with the key in this file [KVCTL_TLS_KEY]', process.env.KVCTL_TLS_KEY),
   output: {
-    ...stringOption('print text for people, or json for programs: one object a line [text]', 'text'),
+    ...stringOption('output format: text, or json with one object per line [text]', 'text'),
     alias: 'o',
     choices: ['text', 'json'],
   },
   timeout: number(
-    `give up an operation after this many ms, retries included [${DEFAULT_TIMEOUT_MS}; lock and elect: never]`,
+    `timeout of an operation in ms, including retries [${DEFAULT_TIMEOUT_MS}; lock and elect: none]`,
     1,
     TIMEOUT_MS_MAX,
   ).yargs('--timeout'),
-  'token-file': stringOption('show the token in this file [KVCTL_TOKEN has the token itself]'),
+  'token-file': stringOption('authenticate with the token in this file [the token in KVCTL_TOKEN]'),
   consistency: {
     ...stringOption(
-      'read linearizable, or stale: without a majority, perhaps an older state [linearizable]',
+      'read consistency: linearizable, or stale, which needs no quorum but may return old data [linearizable]',
       'linearizable',
     ),
     choices: ['linearizable', 'stale'],
   },
   principal: stringOption(
-    "name the author of changes in the history; '' names nobody [KVCTL_PRINCIPAL, or USER@HOST]",
+    "author to record in the history; '' records none [KVCTL_PRINCIPAL, or USER@HOST]",
     process.env.KVCTL_PRINCIPAL,
   ),
-  reason: stringOption('note the reason for changes in the history'),
-  hex: { type: 'boolean', describe: 'take keys and values as hex, and list those that are no text so' },
-  base64: { type: 'boolean', describe: 'take keys and values as base64' },
+  reason: stringOption('reason to record in the history'),
+  hex: { type: 'boolean', describe: 'keys and values are given in hex; binary ones are listed in hex' },
+  base64: { type: 'boolean', describe: 'keys and values are given in base64' },
 });
 
 /** Options that the command does not use are hidden from its help, but still parsed so that they can be rejected. */

@@ -13,33 +13,33 @@ const WAIT_MS_MAX = 86_400_000;
 
 /** The operands and help text of each membership change. */
 const CHANGES = {
-  add: { words: '<id>', about: 'add a replica that waits to join' },
+  add: { words: '<id>', about: 'add a replica that is waiting to join' },
   remove: { words: '<id>', about: 'remove a replica, which then stops' },
-  promote: { words: '<id>', about: 'make a learner a voter once it has caught up' },
-  demote: { words: '<id>', about: 'make a voter a learner, which only serves reads' },
+  promote: { words: '<id>', about: 'promote a learner to voter once it has caught up' },
+  demote: { words: '<id>', about: 'demote a voter to learner, which only serves reads' },
   replace: { words: '<old> <new>', about: 'add NEW, and remove OLD once NEW votes' },
   readmit: { words: '<id>', about: 'let a replica that lost its disk vote again' },
   quorum: { words: '<size>', about: 'set how many replicas must accept each value' },
-  'move-leader': { words: '[id]', about: 'make a replica the leader' },
+  'move-leader': { words: '[id]', about: 'transfer leadership to a replica' },
 } as const;
 
 /** Help for a change that needs more than a line. */
 const DETAILS: Readonly<Partial<Record<string, string>>> = {
-  add: 'The replica runs already: kvctl cluster add, or kvd --join. It votes once it has caught up.',
-  readmit: 'Replicas are readmitted by themselves unless kvd runs with --readmit manual.',
+  add: 'Start the replica first, with kvctl cluster add or kvd --join. It votes once it has caught up.',
+  readmit: 'Replicas are readmitted automatically unless kvd runs with --readmit manual.',
   quorum: "SIZE 'majority' or 0 is a majority.",
-  'move-leader': 'Without ID the fittest replica leads.',
+  'move-leader': 'Without ID, leadership goes to the best candidate.',
 };
 
 type ChangeName = keyof typeof CHANGES;
 const CHANGE_NAMES = Object.keys(CHANGES) as ChangeName[];
 
 const learner = flag('keep it a learner (only with add)');
-const force = flag('change it even if no quorum can be reached afterwards; unsafe changes stay refused');
+const force = flag('apply the change even if no quorum will be reachable; unsafe changes are still rejected');
 const wait: OptionKind<number> = {
   yargs: () => ({
     default: DEFAULT_WAIT_SECONDS,
-    describe: `wait this many seconds until it is done, then exit with 1; --no-wait: do not wait [${DEFAULT_WAIT_SECONDS}]`,
+    describe: `seconds to wait for completion before exiting with 1; --no-wait: do not wait [${DEFAULT_WAIT_SECONDS}]`,
     coerce: (given: unknown) => (given === false ? 0 : secondsAsMs('--wait', String(given), 0, WAIT_MS_MAX)),
   }),
 };
@@ -61,13 +61,13 @@ function changeRow(name: ChangeName): AnyCommandRow {
 
 export const MEMBER: CommandRows = {
   'member list': command({
-    about: 'list the members and what the cluster survives',
+    about: 'list the members and show the fault tolerance',
     uses: CONNECTS,
-    more: 'Replicas that wait to be added are listed, too.',
+    more: 'Replicas that are waiting to be added are also listed.',
     run: late(members, 'memberList'),
   }),
   'member plan [change] [id] [new]': command({
-    about: 'explain what a change would do',
+    about: 'preview a membership change (dry run)',
     uses: CONNECTS,
     has: {
       change: maybe(`one of ${CHANGE_NAMES.join(', ')}`),
@@ -80,7 +80,7 @@ export const MEMBER: CommandRows = {
     run: async (context, args) => {
       const words = [args.change, args.id, args.new].filter((word) => word !== undefined);
       if (words.length === 0 && (args.learner || args.force))
-        throw usage('--learner and --force go with a change, as in: kvctl member plan add 4 --learner');
+        throw usage('--learner and --force require a change, as in: kvctl member plan add 4 --learner');
       const change = words.length === 0 ? null : readChange(words, args.learner);
       return (await members()).memberPlan(context, change, args.force);
     },
@@ -97,9 +97,9 @@ export const MEMBER: CommandRows = {
 export function readChange(words: readonly string[], isLearner: boolean): MemberChange {
   const [name, ...rest] = words;
   const change = changeOf(name ?? '', rest, isLearner);
-  if (isLearner && change.type !== 'add') throw usage('--learner goes with add only');
+  if (isLearner && change.type !== 'add') throw usage('--learner can only be used with add');
   if (isLearner && change.type === 'add' && change.replaces !== 0)
-    throw usage('--learner goes with add only: a replacement votes like the replica that it replaces');
+    throw usage('--learner can only be used with add: a replacement votes like the replica that it replaces');
   return change;
 }
 
@@ -114,9 +114,7 @@ function changeOf(name: string, words: readonly string[], isLearner: boolean): M
     case 'replace': {
       const [old, successor] = [replica(0), replica(1)];
       if (old === successor)
-        throw usage(
-          'replace: OLD and NEW are the same replica; one that lost its disk is wiped and started again',
-        );
+        throw usage('replace: OLD and NEW are the same replica; if it lost its disk, wipe and restart it');
       return { type: 'add', replicaId: successor, promote: true, replaces: old };
     }
     case 'remove':
@@ -139,7 +137,7 @@ function changeOf(name: string, words: readonly string[], isLearner: boolean): M
  */
 function operandCountsOf(name: string): [least: number, most: number] {
   if (!CHANGE_NAMES.includes(name as ChangeName))
-    throw usage(`there is no change '${name}'; the changes are ${CHANGE_NAMES.join(', ')}`);
+    throw usage(`unknown change '${name}': expected one of ${CHANGE_NAMES.join(', ')}`);
   const { words } = CHANGES[name as ChangeName];
   return [words.match(/</g)?.length ?? 0, words.split(' ').length];
 }

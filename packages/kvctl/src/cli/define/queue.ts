@@ -25,7 +25,7 @@ const queue = () => import('../../commands/queue.js');
 const name = text('the name of the queue');
 const id = text('the id of the job');
 const schedule = text('the id of the schedule');
-const data = text('JSON, or else a text; - reads it from stdin');
+const data = text('JSON or plain text; - reads it from stdin');
 
 /** An option given in seconds and passed to the command in ms. */
 const seconds = (describe: string, minMs = 0) =>
@@ -33,26 +33,23 @@ const seconds = (describe: string, minMs = 0) =>
 
 /** Job options shared by `queue add` and `queue schedule`. */
 const jobOptions = {
-  attempts: number('begin it this many times before it counts as failed [3]', 1, ATTEMPTS_MAX),
-  backoff: seconds(
-    'wait this many seconds before the second attempt, and twice as long before each next [1]',
-  ),
-  priority: read('a higher one goes first; it may be below 0 [0]', (typed, option) => {
+  attempts: number('maximum number of attempts [3]', 1, ATTEMPTS_MAX),
+  backoff: seconds('seconds before the first retry; doubles with each retry [1]'),
+  priority: read('jobs with a higher priority run first; may be negative [0]', (typed, option) => {
     // A word that begins with a dash arrives escaped, to hide it from the parser (operands.ts).
     const given = typed.replace('\0', '');
     if (/^-?\d+$/.test(given) && Math.abs(Number(given)) <= JOB_PRIORITY_MAX) return Number(given);
-    throw usage(
-      `${option}: '${given}' is not a whole number from -${JOB_PRIORITY_MAX} to ${JOB_PRIORITY_MAX}`,
-    );
+    throw usage(`${option}: '${given}' is not an integer from -${JOB_PRIORITY_MAX} to ${JOB_PRIORITY_MAX}`);
   }),
-  'attempt-timeout': seconds('an attempt that takes more seconds has failed [never]', 1),
-  keep: seconds('keep its id taken, and its result known, for so many seconds after the end [0]'),
+  'attempt-timeout': seconds('fail an attempt after this many seconds [no limit]', 1),
+  keep: seconds('retain the id and the result of the finished job for this many seconds [0]'),
 };
 
-const rate = readOr('JOBS/SECONDS, as 10/1; or none', undefined, (given) => {
+const rate = readOr('JOBS/SECONDS, such as 10/1, or none', undefined, (given) => {
   if (given === 'none') return null;
   const [, jobs, time = ''] = /^(.+)\/(.+)$/.exec(given) ?? [];
-  if (jobs === undefined) throw usage(`'${given}' is neither JOBS/SECONDS, as 10/1 is, nor none`);
+  if (jobs === undefined)
+    throw usage(`invalid rate '${given}': expected JOBS/SECONDS, such as 10/1, or none`);
   return {
     jobs: wholeNumber('JOBS', jobs, 1, NUMBER_MAX),
     perMs: secondsAsMs('SECONDS', time, 1, SECONDS_MAX * 1_000),
@@ -66,8 +63,8 @@ export const QUEUE: CommandRows = {
     has: {
       name,
       data,
-      id: maybe('name the job: while there is one with this id, none is added'),
-      delay: seconds('do not begin it before this many seconds have passed'),
+      id: maybe('job id; no job is added while one with this id exists'),
+      delay: seconds('delay the job by this many seconds'),
       ...jobOptions,
     },
     run: late(queue, 'queueAdd'),
@@ -78,16 +75,20 @@ export const QUEUE: CommandRows = {
     has: {
       name,
       program,
-      concurrency: number('do this many jobs at a time [1]', 1, CONCURRENCY_MAX),
-      ttl: number('if this worker is gone for so many seconds, others do its jobs [10]', 1, SECONDS_MAX),
-      limit: number('end after this many attempts [never]', 1, NUMBER_MAX),
+      concurrency: number('number of jobs to process concurrently [1]', 1, CONCURRENCY_MAX),
+      ttl: number(
+        "reassign this worker's jobs once it has been unreachable for this many seconds [10]",
+        1,
+        SECONDS_MAX,
+      ),
+      limit: number('exit after this many attempts [no limit]', 1, NUMBER_MAX),
     },
-    more: "The job is on the program's stdin, its id in KVD_JOB_ID. Exit code 0 finishes it; after any other one it is tried again later.",
+    more: "The job is on the program's stdin, its id in KVD_JOB_ID. Exit code 0 completes the job; after any other code it is retried later.",
     run: (context, { ttl = 10, concurrency = 1, limit = Number.POSITIVE_INFINITY, ...args }) =>
       late(queue, 'queueWork')(context, { ...args, concurrency, limit, ttlMs: ttl * 1_000 }),
   }),
   'queue status <name>': command({
-    about: 'count the jobs',
+    about: 'count the jobs in each state',
     uses: READS,
     has: { name },
     run: late(queue, 'queueStatus'),
@@ -99,19 +100,19 @@ export const QUEUE: CommandRows = {
     run: late(queue, 'queueList'),
   }),
   'queue show <name> <id>': command({
-    about: 'show all that is known of a job',
+    about: 'show the details of a job',
     uses: READS,
     has: { name, id },
     run: late(queue, 'queueShow'),
   }),
   'queue failed <name>': command({
-    about: 'list the jobs whose attempts are used up, with their errors',
+    about: 'list failed jobs and their errors',
     uses: READS,
     has: { name },
     run: late(queue, 'queueFailed'),
   }),
   'queue retry <name> [id]': command({
-    about: 'let a failed job begin again',
+    about: 'retry a failed job',
     uses: CHANGES,
     has: { name, id: maybe('the id of the job'), all: flag('all failed jobs') },
     run: late(queue, 'queueRetry'),
@@ -123,50 +124,50 @@ export const QUEUE: CommandRows = {
     run: late(queue, 'queueDrop'),
   }),
   'queue cancel <name> <id>': command({
-    about: 'take a job out of its queue, also one that runs',
+    about: 'cancel a job, even a running one',
     uses: CHANGES,
     has: { name, id },
     run: late(queue, 'queueCancel'),
   }),
   'queue pause <name>': command({
-    about: 'let no worker begin a job',
+    about: 'stop dispatching jobs to workers',
     uses: CHANGES,
     has: { name },
     run: late(queue, 'queuePause'),
   }),
   'queue resume <name>': command({
-    about: 'end a pause',
+    about: 'resume a paused queue',
     uses: CHANGES,
     has: { name },
     run: late(queue, 'queueResume'),
   }),
   'queue limit <name> <rate>': command({
-    about: 'limit how many jobs begin, of all workers together',
+    about: 'set a rate limit across all workers',
     uses: CHANGES,
     has: { name, rate },
     run: late(queue, 'queueLimit'),
   }),
   'queue schedule <name> <id> <cron> <data>': command({
-    about: 'add a job again and again',
+    about: 'schedule a recurring job',
     uses: CONNECTS,
     has: {
       name,
       id: schedule,
-      cron: text("a cron expression, as '0 7 * * 1-5'; or an interval in seconds, as 90s"),
+      cron: text("a cron expression such as '0 7 * * 1-5', or an interval in seconds such as 90s"),
       data,
-      'time-zone': maybe('the IANA time zone of the cron expression, as Europe/Berlin [UTC]'),
+      'time-zone': maybe('the IANA time zone of the cron expression, such as Europe/Berlin [UTC]'),
       ...jobOptions,
     },
     run: late(queue, 'queueSchedule'),
   }),
   'queue schedules <name>': command({
-    about: 'list the schedules, with their next times',
+    about: 'list the schedules and their next runs',
     uses: READS,
     has: { name },
     run: late(queue, 'queueSchedules'),
   }),
   'queue unschedule <name> <id>': command({
-    about: 'end a schedule',
+    about: 'remove a schedule',
     uses: CHANGES,
     has: { name, id: schedule },
     run: late(queue, 'queueUnschedule'),

@@ -46,7 +46,7 @@ function timeLimitOf(given: string): number {
 
 export const TRIALS: CommandRows = {
   'drill list': command({
-    about: 'explain every drill in a sentence',
+    about: 'list the drills',
     uses: [],
     run: late(drills, 'drillList'),
   }),
@@ -55,28 +55,24 @@ export const TRIALS: CommandRows = {
     uses: [],
     has: {
       name: text('a drill that kvctl drill list shows, or all'),
-      replicas: number('run this many replicas, 3 to 9 [each drill has its own number]', 3, 9),
-      seed: number('repeat the choices of a run: what is hit, what clients ask [random]', 0, SEED_MAX),
-      duration: numberOr('inflict faults for this many seconds in each drill [10]', 10, 1, 3_600),
-      clients: numberOr('run this many clients; half of them stay with one replica [8]', 8, 1, 100),
+      replicas: number('number of replicas, 3 to 9 [depends on the drill]', 3, 9),
+      seed: number('random seed for the faults and the client requests [random]', 0, SEED_MAX),
+      duration: numberOr('inject faults for this many seconds in each drill [10]', 10, 1, 3_600),
+      clients: numberOr('run this many clients; half of them are pinned to one replica [8]', 8, 1, 100),
       report,
     },
     more: 'Exits with 1 when a drill failed.',
     run: late(drills, 'drillRun'),
   }),
   'bench <workload>': command({
-    about: 'measure throughput and latencies',
+    about: 'measure throughput and latency',
     uses: [...READS, 'principal'],
     has: {
       workload: oneOf(WORKLOAD_NAMES, 'what to measure, as listed below'),
-      rate: number(
-        'begin this many operations a second, whatever is under way [as soon as others end]',
-        1,
-        RATE_MAX,
-      ),
+      rate: number('start this many operations per second (open loop) [closed loop]', 1, RATE_MAX),
       connections: numberOr('open this many connections [1]', 1, 1, CONNECTIONS_MAX),
       'in-flight': number(
-        'keep at most this many operations under way [64; with --rate 1024]',
+        'keep at most this many operations in flight [64; with --rate 1024]',
         1,
         IN_FLIGHT_MAX,
       ),
@@ -88,10 +84,10 @@ export const TRIALS: CommandRows = {
       ),
       count: number('measure this many operations [until --duration]', 1, COUNT_MAX),
       'warm-up': readOr('run this many seconds before measuring [2]', '2', seconds(0, DAY_MS)),
-      seed: numberOr('choose the operations and their keys [1]', 1, 0, SEED_MAX),
-      reads: fraction('set the share of gets in mixed, 0 to 1 [0.5]'),
-      watchers: number('open this many watches of all keys in watch [1]', 1, WATCHERS_MAX),
-      keep: flag('leave the keys there'),
+      seed: numberOr('random seed for the operations and their keys [1]', 1, 0, SEED_MAX),
+      reads: fraction('fraction of gets in the mixed workload, 0 to 1 [0.5]'),
+      watchers: number('number of watches of all keys in the watch workload [1]', 1, WATCHERS_MAX),
+      keep: flag('do not delete the keys afterwards'),
     },
     more: [
       'Its keys are under bench/ and are removed afterwards.\n',
@@ -101,7 +97,7 @@ export const TRIALS: CommandRows = {
     run: late(() => import('../../commands/bench.js'), 'bench'),
   }),
   'check <file>': command({
-    about: 'check a recorded history for errors',
+    about: 'check a recorded history for consistency violations',
     uses: [],
     has: {
       file: text('the history; - reads it from stdin'),
@@ -110,7 +106,7 @@ export const TRIALS: CommandRows = {
       'time-limit': readOr('give up after this many seconds, undecided [60]', '60', timeLimitOf),
     },
     more:
-      'Exits with 0 when the history is right, 1 when it is wrong, 5 when undecided.\n' +
+      'Exits with 0 when the history is valid, 1 when it has a violation, 5 when undecided.\n' +
       'docs/internals/CHECKER.md describes the formats.',
     run: late(() => import('../../commands/check.js'), 'check'),
   }),
