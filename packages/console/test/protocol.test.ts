@@ -164,7 +164,7 @@ test("an election's majority is based on the voters, not on all replicas on the 
     'a fourth replica only learns',
   );
   t.match(electionStory(column, 3, 2), /It lost the election/, 'another one leads');
-  t.match(electionStory({ ...column, wonAt: 5 }, 3), /^A majority promised .* no longer known/);
+  t.match(electionStory({ ...column, wonAt: 5 }, 3), /^A majority promised; .* no longer known/);
   const won = {
     ...column,
     wonAt: 5,
