@@ -82,7 +82,7 @@ test('a malformed file: exit 4 with the line; bad usage: exit 2', (t) => {
     status: 4,
     stdout: '',
     stderr:
-      /HISTORY_MALFORMED: stdin: line 3: not JSON with one operation per line: column 1: 'nonsense' where/,
+      /HISTORY_MALFORMED: stdin: line 3: not JSON with one operation per line: column 1: expected a value, found 'nonsense'/,
   });
   const raw = Buffer.from(PUT.replace('"k"', '"k?"'));
   raw[raw.indexOf('?')] = 0xff;

@@ -343,7 +343,7 @@ t.test('invalid or ambiguous input is rejected, with a suggestion of a format th
     ['a/1:x: 1\ny: 2\n', /^2: .* multi-line values/, { format: 'consul-text' }],
     ['a: 1\n\tb: 2', /not YAML/],
     ['a: 1\na: 2', /^2: not YAML: a is defined twice/],
-    ['a: &a\n  b: *a', /levels/],
+    ['a: &a\n  b: *a', /nest without end/],
     ['words', /a value without a name/, { format: 'yaml' }],
     ['a: [\nb', /not YAML/, { fromLine: 5 }],
   ];
