@@ -15,7 +15,7 @@ import type { Levels } from './membership/cluster-version-manager.js';
 import type { Neighbors } from './peers/neighbors.js';
 import type { PeerTraffic } from './peers/peer-traffic.js';
 import type { StepTracer } from './live-trace/step-tracer.js';
-import { Tracer } from './tracer.js';
+import type { Tracer } from './tracer.js';
 
 export interface ReplicaContext {
   readonly identity: Identity;

@@ -1,8 +1,8 @@
 /** Finds the changes that watchers missed, once for all that missed the same ones. */
 import type { Revision, RevisionEvents } from '@kvd/protocol';
-import { WatchGroup } from './watcher.js';
+import type { WatchGroup } from './watcher.js';
 import { type Change, keyOf } from './watch-messages.js';
-import { WatchRanges } from './watch-ranges.js';
+import type { WatchRanges } from './watch-ranges.js';
 
 const NONE: readonly Change[] = [];
 

@@ -2,7 +2,7 @@
  * A timer wheel for progress messages: each watcher is due once per rotation, and watchers are spread out so that no
  * tick has many of them.
  */
-import { Watcher } from './watcher.js';
+import type { Watcher } from './watcher.js';
 
 export class ProgressSchedule {
   private readonly places: Set<Watcher>[];

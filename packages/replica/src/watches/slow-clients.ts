@@ -2,7 +2,7 @@
  * Slow-client detection, for clients that read more slowly than their watches produce events. Their watches are stalled
  * until the client has read, and ended if it does not. The limits are here; WatchHub stalls and ends the watches.
  */
-import { WatchClient, Watcher } from './watcher.js';
+import type { WatchClient, Watcher } from './watcher.js';
 
 /** A client that has not read for this long is notified that it is behind. */
 const BEHIND_MS = 1_000;
