@@ -11,6 +11,8 @@ import { type Codec, codec } from './codec.js';
 export const ID = 'id';
 /** As ID, or '' for one that is not known. */
 export const ID_OR_NONE = 'id or none';
+/** In a pattern: any integer from 0 to 2^53 - 1. */
+export const UINT: number = Number.MAX_SAFE_INTEGER;
 const ID_BYTES = 16;
 /** The maximum list length: all members, plus as many non-members. */
 const ITEMS_MAX = 2 * MEMBERS_MAX;
@@ -43,6 +45,19 @@ export function packed<T extends object>(what: string, textBytesMax: number, pat
       }
     },
     width,
+  );
+}
+
+/** As packed(), for one variant of a `Union` whose fields contain no text. The decoded value includes `type`. */
+export function packedVariant<const Type extends string, T extends object>(
+  type: Type,
+  pattern: T,
+): Codec<{ readonly type: Type } & Readonly<T>> {
+  const fields = packed(type, 0, pattern);
+  return codec<{ readonly type: Type } & Readonly<T>>(
+    (out, value) => fields.write(out, value),
+    (reader) => ({ type, ...fields.read(reader) }),
+    fields.width,
   );
 }
 

@@ -42,6 +42,7 @@ import {
   Union,
   word,
 } from '../msgpack/codec.js';
+import { packedVariant, UINT } from '../msgpack/packed.js';
 import { quotaCodec, usedCodec } from '../auth/quotas.js';
 import {
   type HeldResourceCounts,
@@ -235,8 +236,8 @@ const RESPONSES = {
     },
   ],
   /** The revision that was looked up, and when it was created. */
-  'revision-at': [12, { revision, madeMs: uint('time') }],
-  'cluster-version': [13, { version: uint('cluster version') }],
+  'revision-at': [12, packedVariant('revision-at', { revision: UINT, madeMs: UINT })],
+  'cluster-version': [13, packedVariant('cluster-version', { version: UINT })],
 } as const;
 
 export type Response = OneOf<typeof RESPONSES>;

@@ -39,6 +39,7 @@ import {
   optional,
   OWNER_MESSAGE_BYTES_MAX,
   packed,
+  packedVariant,
   PAGE_ENTRIES_MAX,
   readHello,
   record,
@@ -50,6 +51,7 @@ import {
   responseCodec,
   SNAPSHOT_RECORDS_BYTES_MAX,
   str,
+  UINT,
   uint,
   Union,
 } from '@kvd/protocol';
@@ -118,12 +120,12 @@ const HELLO_FIELDS_MAX = 15;
 const OVERHEAD_BYTES = 160;
 const DIGEST_HASH_BYTES_MAX = 64;
 
-const attempt = uint('attempt');
+/** The pattern of a ballot, for the rare messages that @msgpack/msgpack encodes. */
+const BALLOT = { counter: UINT, replicaId: REPLICA_ID_MAX, incarnation: ID };
 const ballot = ballotCodec;
 const slot = uint('slot');
 const round = uint('round');
 const chosenThrough = uint('chosen through');
-const incarnation = identifier('incarnation');
 const forwardId = uint('forward id');
 /** Encoded with the shortest header, as other encoders do. */
 const topic: Codec<string> = codec(
@@ -228,15 +230,15 @@ const OWN_MESSAGES = {
   /** Requests a snapshot (`snapshotId` 0, `sequence` 0), or its next chunk. Retransmitted if there is no response. */
   'snapshot-fetch': [
     17,
-    {
-      snapshotId,
-      sequence,
+    packedVariant('snapshot-fetch', {
+      snapshotId: UINT,
+      sequence: UINT,
       /**
        * Set by a witness, which needs no state: only how far the log is truncated at the snapshot's sender, and the
        * configurations at that slot (W2).
        */
-      headOnly: bool('head only'),
-    },
+      headOnly: true,
+    }),
   ],
   /** A part of the state after `slot`. Chunks are numbered from 0, and each repeats the header. */
   'snapshot-chunk': [
@@ -253,13 +255,13 @@ const OWN_MESSAGES = {
     },
   ],
   /** "I do not have that snapshot." From the receiver of a snapshot: "Send no more of it." */
-  'snapshot-gone': [19, { snapshotId }],
+  'snapshot-gone': [19, packedVariant('snapshot-gone', { snapshotId: UINT })],
   report: [20, report],
   /**
    * Notifies a replica that it was removed and is no longer needed. The configuration chosen in `slot` does not contain
    * it. `incarnation` identifies the removed data directory; a new one under the same id is not affected.
    */
-  dismissed: [21, { slot, incarnation }],
+  dismissed: [21, packedVariant('dismissed', { slot: UINT, incarnation: ID })],
   /**
    * A forwarded request of a client that presented a token. Sent only to members that support cluster version 2 or
    * higher.
@@ -296,9 +298,9 @@ export type MessageOf<Type extends keyof typeof OWN_MESSAGES> = OneOf<typeof OWN
 const messages = new Union<PeerMessage>(
   'message',
   {
-    probe: [1, { attempt, ballot }],
-    'probe-answer': [2, { attempt, granted: bool('granted'), promised: ballot }],
-    prepare: [3, { ballot, fromSlot: slot }],
+    probe: [1, packedVariant('probe', { attempt: UINT, ballot: BALLOT })],
+    'probe-answer': [2, packedVariant('probe-answer', { attempt: UINT, granted: true, promised: BALLOT })],
+    prepare: [3, packedVariant('prepare', { ballot: BALLOT, fromSlot: UINT })],
     promise: [
       4,
       {
@@ -311,14 +313,14 @@ const messages = new Union<PeerMessage>(
     ],
     accept: [5, accept],
     accepted: [6, { ballot, slots: list('slots', ALPHA_MAX, slot) }],
-    nack: [7, { refused: ballot, promised: ballot }],
+    nack: [7, packedVariant('nack', { refused: BALLOT, promised: BALLOT })],
     heartbeat: [8, heartbeatCodec('heartbeat')],
     'heartbeat-answer': [9, heartbeatCodec('heartbeat-answer')],
-    fetch: [10, { fromSlot: slot, throughSlot: slot }],
+    fetch: [10, packedVariant('fetch', { fromSlot: UINT, throughSlot: UINT })],
     chosen: [11, { entries: list('chosen entries', PAGE_ENTRIES_MAX, chosenEntry), chosenThrough }],
-    cut: [12, { cutThrough: uint('cut through') }],
-    'take-over': [13, { ballot }],
-    'rolled-back': [14, { heard: uint('marker'), incarnation }],
+    cut: [12, packedVariant('cut', { cutThrough: UINT })],
+    'take-over': [13, packedVariant('take-over', { ballot: BALLOT })],
+    'rolled-back': [14, packedVariant('rolled-back', { heard: UINT, incarnation: ID })],
     'eager-answer': [24, heartbeatCodec('eager-answer')],
     notice: [25, { ballot, chosenThrough }],
     ...OWN_MESSAGES,
