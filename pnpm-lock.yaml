@@ -89,6 +89,40 @@ importers:
         specifier: ^3.11.6
         version: 3.11.6
 
+  packages/benchmarks:
+    dependencies:
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../client
+      '@kvd/directory':
+        specifier: workspace:*
+        version: link:../directory
+      '@kvd/etcd':
+        specifier: workspace:*
+        version: link:../etcd
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+      '@kvd/replica':
+        specifier: workspace:*
+        version: link:../replica
+      '@msgpack/msgpack':
+        specifier: ^3.1.3
+        version: 3.1.3
+      level:
+        specifier: ^10.0.0
+        version: 10.0.0
+      ws:
+        specifier: ^8.23.0
+        version: 8.23.0
+    devDependencies:
+      '@types/ws':
+        specifier: ^8.18.2
+        version: 8.18.2
+
   packages/checker: {}
 
   packages/client:

@@ -17,6 +17,7 @@ const root = fileURLToPath(new URL('..', import.meta.url));
 /** The packages that each package may import. All of them are below it in this list. */
 const arrows: Record<string, readonly string[]> = {
   playground: ['sim', 'console', 'replica', 'protocol', 'paxos'],
+  benchmarks: ['client', 'directory', 'etcd', 'paxos', 'protocol', 'replica'],
   test: ['client', 'protocol'],
   embed: ['client', 'kvd', 'protocol'],
   kvctl: ['protocol', 'client', 'checker', 'health', 'recovery', 'state', 'drills', 'bench'],

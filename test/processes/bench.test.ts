@@ -141,7 +141,7 @@ t.test('without -o json the report is human-readable text', async (t) => {
   t.equal(code, 0, stderr);
   t.match(
     stdout,
-    /put on 3 replicas \(kvd \d.*replica \d leads\): closed loop, 64 in flight on 1 connection/,
+    /put on 3 replicas \(kvd \d.*leader: replica \d\): closed loop, 64 in flight on 1 connection/,
   );
   t.match(stdout, /p99\.9/);
   t.equal(stderr, '', 'no progress bar outside a terminal');

@@ -226,8 +226,8 @@ t.test('the report has all figures', async (t) => {
   meter.failed('get', 5, new KvdError('KVD_TIMEOUT', ''));
   const text = benchText(setting, facts, meter);
   for (const said of [
-    /ycsb-a on 3 replicas, 1 of them unreachable \(kvd 0\.1\.0; replica 1 leads\)/,
-    /open loop, 50 a second, 1,024 in flight at most on 1 connection, 1,000 keys \(zipfian\) with 1,000 B/,
+    /ycsb-a on 3 replicas, 1 of them unreachable \(kvd 0\.1\.0; leader: replica 1\)/,
+    /open loop, 50 per second, at most 1,024 in flight on 1 connection, 1,000 keys \(zipfian\) with 1,000 B/,
     /stale reads, seed 1/,
     /interrupted/,
     /p99\.9/,
@@ -236,7 +236,7 @@ t.test('the report has all figures', async (t) => {
     /KVD_TIMEOUT: 1/,
     /1 operation did not find the key/,
     /7 operations were due/,
-    /1 operations had not ended/,
+    /1 operation did not finish/,
     /used 0\.95 cores/,
   ])
     t.match(text, said);
@@ -276,7 +276,7 @@ t.test('for the watch workload, the top-level figures are those of its events', 
   };
   t.match(benchFields(setting, facts, meter), { count: 2, throughput: 2, watchers: 2, watchersBehind: 1 });
   const text = benchText(setting, facts, meter);
-  t.match(text, /1 of 2 watchers did not see everything/);
+  t.match(text, /1 of 2 watchers did not receive all events/);
   t.notMatch(text, /cores/);
 });
 

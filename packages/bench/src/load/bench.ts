@@ -16,7 +16,7 @@ import { type BenchSetting, mixer } from './workloads.js';
 
 const LOADING_MAX = 1_024;
 const LOADING_BYTES_MAX = 16 * 1024 * 1024;
-/** Time for the metronome's thread to start. */
+/** Time for the timer thread to start. */
 const BEGIN_MS = 100;
 /** After an interruption, in-flight operations get only this long to finish. */
 const DRAIN_AFTER_STOP_MS = 1_000;
@@ -61,7 +61,7 @@ export class Bench {
     if (failures.length > 0) throw failures[0];
   }
 
-  /** `timeoutMs` is the time for watchers to begin, and to catch up at the end. */
+  /** `timeoutMs` is the time for watchers to start, and to catch up at the end. */
   async measure(timeoutMs: number): Promise<Measured> {
     const { setting, clients, keys, values, meter, progress, stop } = this;
     const { workload, rate, count } = setting;
@@ -151,7 +151,7 @@ export class Bench {
     }
   }
 
-  /** Runs `count` concurrent instances of `lane` (a worker loop). The lanes share the connections. */
+  /** Runs `count` concurrent worker loops, which share the connections. */
   private inLanes(count: number, lane: (client: KvdClient) => Promise<void>): Promise<unknown> {
     const { clients } = this;
     return Promise.all(

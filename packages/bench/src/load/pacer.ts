@@ -1,5 +1,5 @@
 /**
- * Closed-loop and open-loop pacing: decides when operations start. Each lane (a worker loop) requests the start time of
+ * Closed-loop and open-loop pacing: decides when operations start. Each worker loop requests the start time of
  * its next operation, and stops when it gets null. The clock is injected.
  */
 
@@ -19,11 +19,11 @@ interface Pacer {
   take(): number | null | Promise<number | null>;
   /** No operation begins after this. */
   stop(): void;
-  /** The number of operations that were due and did not begin, because all lanes were busy. */
+  /** The number of operations that were due and did not begin, because all workers were busy. */
   readonly skipped: number;
 }
 
-/** Starts the next operation of a lane as soon as the previous one finishes. */
+/** Starts the next operation of a worker as soon as the previous one finishes. */
 export class ClosedLoop implements Pacer {
   readonly skipped = 0;
   private left: number;
@@ -49,7 +49,7 @@ export class ClosedLoop implements Pacer {
 }
 
 /**
- * Starts operations at a fixed rate, regardless of earlier ones. An operation that starts late because all lanes were
+ * Starts operations at a fixed rate, regardless of earlier ones. An operation that starts late because all workers were
  * busy is measured from when it was due. Otherwise a slow system would hide its own slowness (coordinated omission).
  * wrk2 and the intended latencies of YCSB do the same.
  */
@@ -92,7 +92,7 @@ export class OpenLoop implements Pacer {
     });
   }
 
-  /** Begins the operations that are due by now in idle lanes. */
+  /** Wakes the idle workers whose operations are due. */
   tick(): void {
     const nowMs = this.now();
     let due = 0;

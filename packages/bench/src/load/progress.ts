@@ -4,7 +4,7 @@ import { number } from '../format.js';
 
 const UPDATE_MS = 200;
 
-/** One phase of a run, and how far it is. */
+/** One phase of a run, and its progress. */
 export interface Phase {
   readonly name: string;
   readonly total: number;
@@ -25,7 +25,7 @@ export class Progress {
     if (!this.stderr.isTTY) return;
     const bar = new SingleBar({
       stream: this.stderr,
-      format: `{name} [{bar}] {percentage}% {rate} a second{errors}`,
+      format: `{name} [{bar}] {percentage}% {rate} per second{errors}`,
       clearOnComplete: true,
       hideCursor: true,
     });

@@ -25,7 +25,7 @@ export interface BenchRunInfo extends Measured {
 
 /** Results of a measurement that the meter does not record. */
 export interface Measured {
-  /** In an open loop: operations that were due and did not begin. */
+  /** In an open loop: operations that were due but never started. */
   readonly skipped: number;
   /** Operations in flight when the run was interrupted. */
   readonly unfinished: number;
@@ -86,10 +86,10 @@ export function benchText(setting: BenchSetting, facts: BenchRunInfo, meter: Met
   for (const [code, failed] of Object.entries(errors)) lines.push(`${code}: ${number(failed)}`);
   if (absent > 0) lines.push(`${plural(absent, 'operation')} did not find the key`);
   if (facts.skipped > 0)
-    lines.push(`${number(facts.skipped)} operations were due and did not begin: the rate was too high`);
-  if (facts.unfinished > 0) lines.push(`${number(facts.unfinished)} operations had not ended`);
+    lines.push(`${number(facts.skipped)} operations were due but skipped: the rate was too high`);
+  if (facts.unfinished > 0) lines.push(`${plural(facts.unfinished, 'operation')} did not finish`);
   if (facts.watchersBehind > 0)
-    lines.push(`${number(facts.watchersBehind)} of ${setting.watchers} watchers did not see everything`);
+    lines.push(`${number(facts.watchersBehind)} of ${setting.watchers} watchers did not receive all events`);
   if (facts.clientCpu > BUSY_CPU)
     lines.push(
       `this process used ${facts.clientCpu.toFixed(2)} cores: the client itself may have been the bottleneck`,
@@ -100,22 +100,22 @@ export function benchText(setting: BenchSetting, facts: BenchRunInfo, meter: Met
 function headline(setting: BenchSetting, { target, consistency }: BenchRunInfo): string {
   const { workload, rate, inFlight, connections, keys, valueBytes, watchers, seed } = setting;
   const { replicas, reachable, leader, versions } = target;
-  const loop = rate === null ? 'closed loop' : `open loop, ${number(rate)} a second`;
+  const loop = rate === null ? 'closed loop' : `open loop, ${number(rate)} per second`;
   const parts = [
     loop,
-    `${number(inFlight)} in flight${rate === null ? '' : ' at most'} on ${plural(connections, 'connection')}`,
+    `${rate === null ? '' : 'at most '}${number(inFlight)} in flight on ${plural(connections, 'connection')}`,
     `${number(keys)} keys (${workload.distribution}) with ${number(valueBytes)} B`,
     ...(watchers === 0 ? [] : [plural(watchers, 'watcher')]),
     `${consistency} reads`,
     `seed ${seed}`,
   ];
   const away = reachable === replicas ? '' : `, ${replicas - reachable} of them unreachable`;
-  const led = leader === null ? 'no leader' : `replica ${leader} leads`;
+  const led = leader === null ? 'no leader' : `leader: replica ${leader}`;
   return `${workload.name} on ${plural(replicas, 'replica')}${away} (kvd ${versions.join(', ')}; ${led}): ${parts.join(', ')}`;
 }
 
 function figuresTable(meter: Meter): string {
-  const head = ['', 'a second', 'count', 'min', 'mean', 'p50', 'p90', 'p99', 'p99.9', 'max', 'errors'];
+  const head = ['', 'per second', 'count', 'min', 'mean', 'p50', 'p90', 'p99', 'p99.9', 'max', 'errors'];
   const table = new Table({
     head,
     colAligns: head.map((_, index) => (index === 0 ? 'left' : 'right')),

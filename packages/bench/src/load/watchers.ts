@@ -1,7 +1,7 @@
 /** Watches all keys of a run. Each event is measured from the start of its put, which the value contains. */
 import type { KvdClient, Watch } from '@kvd/client';
 import { once } from 'node:events';
-import { TrialSetupError } from '../index.js';
+import { TrialSetupError } from '../setup-error.js';
 import type { Meter } from './meter.js';
 import { stampOf } from './values.js';
 
@@ -38,7 +38,7 @@ export class Watchers {
       fired(AbortSignal.any([stop, AbortSignal.timeout(timeoutMs)])),
     ]);
     if (all === undefined && !stop.aborted)
-      throw new TrialSetupError(`not all watches began within ${timeoutMs} ms`);
+      throw new TrialSetupError(`not all watches started within ${timeoutMs} ms`);
   }
 
   /** Notes an acknowledged put, whose revision every watcher must see. */
@@ -78,6 +78,7 @@ export class Watchers {
   }
 }
 
+/** Resolves when `signal` aborts. */
 export async function fired(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, 'abort');
 }

@@ -72,7 +72,7 @@ export function workloadOf(name: WorkloadName, reads: number | undefined): Workl
 export function mixer(mix: Workload['mix'], random: () => number): () => ClientOperationKind {
   const kinds = KINDS.filter((kind): kind is ClientOperationKind => kind !== 'event' && (mix[kind] ?? 0) > 0);
   const [only, ...others] = kinds;
-  if (only === undefined) throw new Error('a mix of nothing');
+  if (only === undefined) throw new Error('the workload has no operations');
   if (others.length === 0) return () => only;
   return () => {
     let left = random();
@@ -87,7 +87,7 @@ export function mixer(mix: Workload['mix'], random: () => number): () => ClientO
 /** The configuration of a benchmark run. */
 export interface BenchSetting {
   readonly workload: Workload;
-  /** The rate of an open loop, in operations a second. Null: a closed loop. */
+  /** The rate of an open loop, in operations per second. Null: a closed loop. */
   readonly rate: number | null;
   readonly connections: number;
   /** The total across all connections. */

@@ -1,0 +1,133 @@
+/** Runs the members of one system on loopback, and reads their CPU time and memory from /proc (Linux only). */
+import type { ChildProcess } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { messageOf } from './errors.js';
+import { hasExited, killAndWait, type Sandbox } from './sandbox.js';
+import type { Member, System } from './system.js';
+import { waitFor } from './wait.js';
+
+const START_POLL_MS = 100;
+/** Shorter, because the duration of a restart is a result. */
+const RESTART_POLL_MS = 5;
+const STOP_TIMEOUT_MS = 20_000;
+/** The index of `utime` among the fields of /proc/PID/stat that follow the name. `stime` is the next one. */
+const UTIME_FIELD = 11;
+const US_PER_CLOCK_TICK = 10_000;
+
+let clusterCount = 0;
+
+/** Starts a cluster, runs `action` once it has a leader, and then kills it and removes its files. */
+export async function withCluster<T>(
+  sandbox: Sandbox,
+  system: System,
+  action: (cluster: Cluster) => Promise<T>,
+): Promise<T> {
+  const name = `${system.name}-${++clusterCount}`;
+  const members: Member[] = [];
+  for (let id = 1; id <= system.size; id++) {
+    const ports = {
+      client: await sandbox.freePort(),
+      peer: await sandbox.freePort(),
+      extra: await sandbox.freePort(),
+    };
+    const directory = sandbox.makeDirectory(`${name}/${id}`);
+    members.push({ id, directory, ports, address: `127.0.0.1:${ports.client}` });
+  }
+  const cluster = new Cluster(sandbox, system, sandbox.makeDirectory(name), members);
+  try {
+    await cluster.start(members);
+    return await action(cluster);
+  } finally {
+    await cluster.stop();
+  }
+}
+
+export class Cluster {
+  private readonly processes = new Map<Member, ChildProcess>();
+
+  constructor(
+    readonly sandbox: Sandbox,
+    readonly system: System,
+    readonly directory: string,
+    readonly members: readonly Member[],
+  ) {}
+
+  get endpoints(): string[] {
+    return this.members.map(({ address }) => address);
+  }
+
+  /** Starts these members, and waits until all members serve requests and there is a leader. */
+  async start(members: readonly Member[]): Promise<void> {
+    for (const member of members) this.spawn(member);
+    // Concurrently, so that a member that exits is reported, and not the others that wait for it.
+    await Promise.all(this.members.map((member) => this.waitUntilReady(member, START_POLL_MS)));
+    await this.leader();
+  }
+
+  /** Waits until one of `candidates` is the leader. */
+  leader(candidates = this.members): Promise<Member> {
+    return waitFor(`${this.system.name} to have a leader`, () => this.system.findLeader(candidates));
+  }
+
+  processOf(member: Member): ChildProcess {
+    const child = this.processes.get(member);
+    if (child === undefined) throw new Error(`${this.system.name} ${member.id} was never started`);
+    return child;
+  }
+
+  /** Stops a member gracefully and starts it again. Returns the ms from its start until it serves requests. */
+  async restart(member: Member): Promise<number> {
+    const child = this.processOf(member);
+    const timer = setTimeout(() => child.kill('SIGKILL'), STOP_TIMEOUT_MS);
+    await killAndWait(child, 'SIGTERM');
+    clearTimeout(timer);
+    const startMs = performance.now();
+    this.spawn(member);
+    await this.waitUntilReady(member, RESTART_POLL_MS);
+    return performance.now() - startMs;
+  }
+
+  /** @param field VmRSS is all resident memory. RssAnon excludes mapped files, such as LevelDB's tables. */
+  memoryMiB(member: Member, field: 'VmRSS' | 'RssAnon' = 'VmRSS'): number {
+    const kiB = new RegExp(`${field}:\\s+(\\d+)`).exec(this.readProcFile(member, 'status'))?.[1];
+    return Math.round(Number(kiB) / 1024);
+  }
+
+  /** Returns a function that reports the CPU time in µs, user and system, that a member has used since this call. */
+  startCpuTimer(): (member: Member) => number {
+    const before = new Map(this.members.map((member) => [member, this.cpuUs(member)]));
+    return (member) => this.cpuUs(member) - (before.get(member) ?? 0);
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all([...this.processes.values()].map((child) => killAndWait(child)));
+    this.sandbox.remove(this.directory);
+  }
+
+  private spawn(member: Member): void {
+    const commandLine = this.system.configure(member, this.members);
+    this.processes.set(member, this.sandbox.spawnServer(commandLine, member.directory));
+  }
+
+  private async waitUntilReady(member: Member, intervalMs: number): Promise<void> {
+    const child = this.processOf(member);
+    const name = `${this.system.name} ${member.id}`;
+    const probe = async (): Promise<boolean> => hasExited(child) || this.system.isReady(member);
+    try {
+      await waitFor(`${name} to be ready`, probe, { intervalMs });
+      if (hasExited(child)) throw new Error(`${name} exited with ${child.exitCode ?? child.signalCode}`);
+    } catch (error) {
+      throw new Error(`${messageOf(error)}; last output: ${this.sandbox.logTail(member.directory)}`);
+    }
+  }
+
+  private cpuUs(member: Member): number {
+    const stat = this.readProcFile(member, 'stat');
+    const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+    return (Number(fields[UTIME_FIELD]) + Number(fields[UTIME_FIELD + 1])) * US_PER_CLOCK_TICK;
+  }
+
+  private readProcFile(member: Member, name: string): string {
+    return readFileSync(`/proc/${this.processOf(member).pid}/${name}`, 'utf8');
+  }
+}

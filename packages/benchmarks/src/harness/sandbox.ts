@@ -1,0 +1,126 @@
+/** Owns the temporary directory, the child processes and the ports of a benchmark run, and cleans up however it ends. */
+import { type ChildProcess, execFile, fork, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { closeSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
+import { createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+
+/** Below the ephemeral port range, so that no outgoing connection takes the port of a member that is down. */
+const PORT_MIN = 20_000;
+const PORT_MAX = 30_000;
+const LOG_FILE = 'output.log';
+const LOG_TAIL_CHARS = 600;
+
+export interface CommandLine {
+  readonly command: string;
+  readonly args: readonly string[];
+}
+
+export class Sandbox {
+  readonly root = mkdtempSync(path.join(tmpdir(), 'kvd-bench-'));
+  isClosed = false;
+  private readonly children = new Set<ChildProcess>();
+  private nextPort = PORT_MIN + Math.floor(Math.random() * 5_000);
+
+  constructor() {
+    // Also covers uncaught errors.
+    process.once('exit', () => this.killAndRemove());
+  }
+
+  /** Creates a directory below the root, and returns its path. */
+  makeDirectory(name: string): string {
+    const directory = path.join(this.root, name);
+    mkdirSync(directory, { recursive: true });
+    return directory;
+  }
+
+  remove(directory: string): void {
+    rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
+  }
+
+  /**
+   * Starts a server, with its output in a file in `directory`. It does not inherit our environment, so that variables
+   * such as ETCD_… and KVD_… cannot change its settings.
+   */
+  spawnServer({ command, args }: CommandLine, directory: string): ChildProcess {
+    const log = openSync(path.join(directory, LOG_FILE), 'a');
+    const env = { PATH: process.env['PATH'], HOME: directory };
+    const child = spawn(command, args, { cwd: directory, env, stdio: ['ignore', log, log] });
+    closeSync(log);
+    return this.track(child);
+  }
+
+  /** The last output of the server in `directory`. */
+  logTail(directory: string): string {
+    return readFileSync(path.join(directory, LOG_FILE), 'utf8').slice(-LOG_TAIL_CHARS);
+  }
+
+  /** Runs a module of this package in a child process with an IPC channel. */
+  fork(module: URL, args: readonly string[]): ChildProcess {
+    return this.track(
+      fork(module, args, { stdio: ['ignore', 'ignore', 'inherit', 'ipc'], serialization: 'advanced' }),
+    );
+  }
+
+  /** Runs a program to its end, and returns its stdout followed by its stderr. */
+  run(command: string, args: readonly (string | number)[], timeoutMs = 60_000): Promise<string> {
+    return new Promise((resolve, reject) => {
+      const options = { timeout: timeoutMs, killSignal: 'SIGKILL', maxBuffer: 16 << 20 } as const;
+      const child = execFile(command, args.map(String), options, (error, stdout, stderr) => {
+        if (error) reject(new Error(`${path.basename(command)}: ${stderr.trim() || error.message}`));
+        else resolve(stdout + stderr);
+      });
+      this.track(child);
+    });
+  }
+
+  async freePort(): Promise<number> {
+    for (;;) {
+      if (this.nextPort >= PORT_MAX) this.nextPort = PORT_MIN;
+      const port = this.nextPort++;
+      if (await isFree(port)) return port;
+    }
+  }
+
+  /** Kills all processes, and then removes the files that they wrote. */
+  async close(): Promise<void> {
+    this.isClosed = true;
+    await Promise.all([...this.children].map((child) => killAndWait(child)));
+    this.killAndRemove();
+  }
+
+  private track(child: ChildProcess): ChildProcess {
+    this.children.add(child);
+    // The process was about to start when the run was interrupted.
+    if (this.isClosed) child.kill('SIGKILL');
+    child.once('exit', () => this.children.delete(child));
+    child.once('error', () => this.children.delete(child));
+    return child;
+  }
+
+  private killAndRemove(): void {
+    this.isClosed = true;
+    for (const child of this.children) child.kill('SIGKILL');
+    this.remove(this.root);
+  }
+}
+
+export function hasExited(child: ChildProcess): boolean {
+  return child.exitCode !== null || child.signalCode !== null;
+}
+
+export async function killAndWait(child: ChildProcess, signal: NodeJS.Signals = 'SIGKILL'): Promise<void> {
+  if (hasExited(child) || child.pid === undefined) return;
+  const exited = once(child, 'exit');
+  child.kill(signal);
+  await exited;
+}
+
+function isFree(port: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const server = createServer();
+    server.once('error', () => resolve(false));
+    server.listen(port, '127.0.0.1', () => server.close(() => resolve(true)));
+  });
+}

@@ -1,0 +1,101 @@
+/** `npm run bench -- NAME [options]` runs one benchmark. Without a name it lists them. See BENCHMARKS.md. */
+import { type Benchmark, parseOptions, UsageError, usageOf } from './benchmark.js';
+import { messageOf } from './harness/errors.js';
+import { Sandbox } from './harness/sandbox.js';
+
+const EXIT = { ok: 0, failed: 1, usage: 2, interrupted: 130, terminated: 143 } as const;
+
+interface Entry {
+  readonly summary: string;
+  readonly load: () => Promise<{ readonly benchmark: Benchmark }>;
+}
+
+const BENCHMARKS: Readonly<Record<string, Entry>> = {
+  peers: {
+    summary: 'kvd beside etcd, ZooKeeper, NATS and Redis: throughput, latency, CPU time, failover, memory',
+    load: () => import('./peers/peers.js'),
+  },
+  cpu: {
+    summary: 'CPU time per put, append and get, in the client and in each replica',
+    load: () => import('./suites/cpu.js'),
+  },
+  'put-latency': {
+    summary: 'the latency of a sequential put, stage by stage',
+    load: () => import('./suites/put-latency.js'),
+  },
+  storage: {
+    summary: 'the cost of a put in one replica, without the network: log write, apply and flush',
+    load: () => import('./suites/storage.js'),
+  },
+  floor: {
+    summary: 'the throughput of LevelDB and WebSocket replication without a consensus protocol',
+    load: () => import('./suites/floor.js'),
+  },
+  soak: {
+    summary: 'the memory use of the replicas under a long, steady load',
+    load: () => import('./suites/soak.js'),
+  },
+  msgpack: {
+    summary: "kvd's MessagePack codec beside @msgpack/msgpack",
+    load: () => import('./suites/msgpack.js'),
+  },
+  protobuf: {
+    summary: "kvd's Protocol Buffers codec beside protobufjs",
+    load: () => import('./suites/protobuf.js'),
+  },
+};
+
+function overview(): string {
+  return [
+    'npm run bench -- NAME [options]',
+    '',
+    ...Object.entries(BENCHMARKS).map(([name, { summary }]) => `  ${name.padEnd(13)}${summary}`),
+    '',
+    'npm run bench -- NAME --help lists the options of a benchmark.',
+  ].join('\n');
+}
+
+/** Resolves with an exit code when a signal asks this process to stop. */
+function interruption(): Promise<number> {
+  return new Promise((resolve) => {
+    process.on('SIGINT', () => resolve(EXIT.interrupted));
+    for (const signal of ['SIGTERM', 'SIGHUP']) process.on(signal, () => resolve(EXIT.terminated));
+  });
+}
+
+async function main([name, ...args]: readonly string[]): Promise<number> {
+  if (name === undefined || name === '--help' || name === '-h') {
+    console.log(overview());
+    return EXIT.ok;
+  }
+  const entry = Object.hasOwn(BENCHMARKS, name) ? BENCHMARKS[name] : undefined;
+  if (entry === undefined) {
+    console.error(`unknown benchmark '${name}'\n\n${overview()}`);
+    return EXIT.usage;
+  }
+  const { benchmark } = await entry.load();
+  const usage = usageOf(name, entry.summary, benchmark);
+  if (args.includes('--help') || args.includes('-h')) {
+    console.log(usage);
+    return EXIT.ok;
+  }
+  const interrupted = interruption();
+  const sandbox = new Sandbox();
+  try {
+    const finished = benchmark.run(parseOptions(benchmark.options, args), sandbox).then(() => EXIT.ok);
+    return await Promise.race([finished, interrupted]);
+  } catch (error) {
+    if (error instanceof UsageError) {
+      console.error(`${error.message}\n\n${usage}`);
+      return EXIT.usage;
+    }
+    console.error(messageOf(error));
+    return EXIT.failed;
+  } finally {
+    await sandbox.close();
+  }
+}
+
+const exitCode = await main(process.argv.slice(2));
+// Flush the output, then exit explicitly: an interrupted benchmark still has timers and connections.
+process.stdout.write('', () => process.exit(exitCode));

@@ -1,0 +1,34 @@
+/** kvd through @kvd/client. */
+import { connect as connectKvd } from '@kvd/client';
+import { type JobData, JobTracker } from './job-tracker.js';
+import { type Connect, WORKER_CONCURRENCY } from './system-client.js';
+
+const STALE = { consistency: 'stale' } as const;
+
+export const connect: Connect = async (endpoints) => {
+  const client = await connectKvd({ endpoints, timeoutMs: 30_000 });
+  const journal = client.journal('peers');
+  const queue = client.queue<JobData>('peers');
+  const tracker = new JobTracker();
+  const startWorker = () =>
+    queue.work(
+      async (job) => {
+        await job.finish();
+        tracker.onCompleted(job.data);
+      },
+      { concurrency: WORKER_CONCURRENCY },
+    );
+  // It starts with the first job, so that it does not affect the other measurements.
+  let worker: ReturnType<typeof startWorker> | undefined;
+  return {
+    put: (key, value) => client.put(key, value),
+    append: (value) => journal.append(value),
+    job: (text) => {
+      worker ??= startWorker();
+      return tracker.addAndWait(text, (data) => queue.add(data));
+    },
+    get: async (key) => (await client.get(key))?.value,
+    stale: async (key) => (await client.get(key, STALE))?.value,
+    close: () => client.close(),
+  };
+};

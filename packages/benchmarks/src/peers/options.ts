@@ -1,0 +1,30 @@
+/** The settings of the `peers` benchmark, after --only and --without have been resolved. */
+import type { SystemName } from '../harness/system.js';
+
+/** The parts of the benchmark, with their descriptions for --help. */
+export const PARTS = {
+  put: 'puts',
+  append: 'appends to one ordered log',
+  job: 'jobs that are added and completed',
+  get: 'linearizable gets',
+  stale: 'stale gets',
+  values: 'puts and gets of 1 KB and 10 KB',
+  replicas: 'puts with 3, 5 and 9 members',
+  processor: 'CPU time per operation, and while idle',
+  kill: 'failover time after the leader is killed',
+  size: 'throughput, memory and restart time with many keys',
+  neutral: 'puts and gets from load generators written in C',
+} as const;
+
+export type Part = keyof typeof PARTS;
+
+export interface PeersOptions {
+  readonly rounds: number;
+  readonly seconds: number;
+  /** In seconds. */
+  readonly warmUp: number;
+  readonly kills: number;
+  readonly keys: number;
+  readonly systems: readonly SystemName[];
+  readonly parts: readonly Part[];
+}

@@ -1,0 +1,189 @@
+/**
+ * The part `neutral`: load generators written in C, so that the servers are measured and not their Node.js clients.
+ * Each opens 64 connections to the leader, with one request in flight on each, always for the same key.
+ */
+import { randomBytes } from 'node:crypto';
+import { readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import type { Cluster } from '../../harness/cluster.js';
+import { fetchJson, fetchText } from '../../harness/probes.js';
+import { missingFromPath } from '../../harness/programs.js';
+import { quantile } from '../../harness/statistics.js';
+import type { Member, SystemName } from '../../harness/system.js';
+import type { Comparison } from '../comparison.js';
+import { grpcFrame } from '../grpc-frame.js';
+import { DEFAULT_DATASET } from '../load-generator.js';
+import type { Sample } from '../results.js';
+
+const CONNECTIONS = 64;
+const TABLE = `Requests per second from load generators in C, ${CONNECTIONS} connections`;
+const KEY = 'key';
+const VALUE_BYTES = DEFAULT_DATASET.valueBytes;
+const DEBIAN_PACKAGES = { h2load: 'nghttp2-client', wrk: 'wrk', 'redis-benchmark': 'redis-tools' };
+const MS_PER_UNIT: Readonly<Record<string, number>> = { us: 0.001, ms: 1, s: 1000 };
+
+interface LoadTest {
+  readonly cluster: Cluster;
+  readonly leader: Member;
+  readonly operation: 'put' | 'get';
+  /** Contains the value to put. */
+  readonly valueFile: string;
+  /** Whole seconds, which is all that h2load and wrk accept. */
+  readonly seconds: number;
+  readonly warmUp: number;
+}
+
+interface CClient {
+  readonly label: string;
+  readonly system: SystemName;
+  readonly program: keyof typeof DEBIAN_PACKAGES;
+  readonly measure: (test: LoadTest) => Promise<Sample>;
+}
+
+const C_CLIENTS: readonly CClient[] = [
+  { label: 'kvd', system: 'kvd', program: 'h2load', measure: h2loadOverHttp },
+  { label: 'kvd (wrk)', system: 'kvd', program: 'wrk', measure: wrkOverHttp },
+  {
+    label: 'kvd (etcd API)',
+    system: 'kvd',
+    program: 'h2load',
+    measure: (test) => h2loadOverGrpc(test, test.leader.ports.extra),
+  },
+  {
+    label: 'etcd',
+    system: 'etcd',
+    program: 'h2load',
+    measure: (test) => h2loadOverGrpc(test, test.leader.ports.client),
+  },
+  { label: 'redis', system: 'redis', program: 'redis-benchmark', measure: redisBenchmark },
+];
+
+export async function measureWithCClients(comparison: Comparison): Promise<void> {
+  const available = C_CLIENTS.flatMap((client) => {
+    const system = comparison.systems.find(({ name }) => name === client.system);
+    if (system === undefined) return [];
+    const [missing] = missingFromPath(client.program, DEBIAN_PACKAGES[client.program]);
+    if (missing === undefined) return [{ ...client, system }];
+    comparison.skip(`${client.label} under a load generator`, missing);
+    return [];
+  });
+  const { rounds } = comparison.options;
+  const seconds = Math.ceil(comparison.options.seconds);
+  const warmUp = Math.ceil(comparison.options.warmUp);
+  for (let round = 1; round <= rounds; round++) {
+    for (const { label, system, measure } of available) {
+      await comparison.onNewCluster(
+        system,
+        `${label}, load generator, round ${round} of ${rounds}`,
+        async (cluster) => {
+          const leader = await cluster.leader();
+          const valueFile = path.join(cluster.directory, 'value');
+          writeFileSync(valueFile, randomBytes(VALUE_BYTES));
+          for (const operation of ['put', 'get'] as const) {
+            const sample = await measure({ cluster, leader, operation, valueFile, seconds, warmUp });
+            comparison.results.record({ table: TABLE, column: operation, system: label, ...sample });
+          }
+        },
+      );
+    }
+  }
+}
+
+function h2loadOverHttp(test: LoadTest): Promise<Sample> {
+  const url = `http://${test.leader.address}/v1/kv/${KEY}`;
+  const put = test.operation === 'put' ? ['-d', test.valueFile, '-H', ':method: PUT'] : [];
+  return h2load(test, ['--h1', ...put, url], async () => {
+    const response = await fetch(url);
+    await response.arrayBuffer();
+    return Number(response.headers.get('Kvd-Version') ?? 0);
+  });
+}
+
+function h2loadOverGrpc(test: LoadTest, port: number): Promise<Sample> {
+  const origin = `http://127.0.0.1:${port}`;
+  const key = Buffer.from(KEY);
+  const isPut = test.operation === 'put';
+  const frameFile = path.join(test.cluster.directory, `${test.operation}.grpc`);
+  writeFileSync(frameFile, isPut ? grpcFrame(key, readFileSync(test.valueFile)) : grpcFrame(key));
+  const url = `${origin}/etcdserverpb.KV/${isPut ? 'Put' : 'Range'}`;
+  const args = ['-d', frameFile, '-H', 'content-type: application/grpc', '-H', 'te: trailers', url];
+  return h2load(test, args, async () => {
+    const request = { method: 'POST', body: JSON.stringify({ key: key.toString('base64') }) };
+    const { kvs } = await fetchJson<{ kvs?: { version: string }[] }>(`${origin}/v3/kv/range`, request);
+    return Number(kvs?.[0]?.version ?? 0);
+  });
+}
+
+/**
+ * A failed gRPC call has HTTP status 200, so h2load counts it as a success. Puts are therefore verified by the key's
+ * version, and gets by the number of bytes received.
+ */
+async function h2load(
+  test: LoadTest,
+  args: readonly string[],
+  readVersion: () => Promise<number>,
+): Promise<Sample> {
+  const { cluster, operation, seconds, warmUp } = test;
+  const logFile = path.join(cluster.directory, `h2load-${operation}.log`);
+  const versionBefore = await readVersion();
+  const load = ['-c', CONNECTIONS, '-t', 1, '-D', seconds, '--warm-up-time', warmUp, '--log-file', logFile];
+  const output = await runProgram(test, 'h2load', [...load, ...args]);
+  const succeeded = Number(/status codes: (\d+) 2xx/.exec(output)?.[1]);
+  const failed = Number(/(\d+) failed/.exec(output)?.[1]);
+  const receivedBytes = Number(/\((\d+)\) data/.exec(output)?.[1]);
+  const applied = (await readVersion()) - versionBefore;
+  if (operation === 'put' && applied < succeeded)
+    throw new Error(`h2load counted ${succeeded} puts, but only ${applied} were applied`);
+  if (operation === 'get' && receivedBytes < succeeded * VALUE_BYTES)
+    throw new Error(`h2load counted ${succeeded} gets, but received only ${receivedBytes} bytes`);
+  const latenciesUs = readFileSync(logFile, 'utf8')
+    .trim()
+    .split('\n')
+    .map((line) => Number(line.split('\t')[2]));
+  return {
+    value: succeeded / seconds,
+    p99Ms: quantile(latenciesUs, 0.99) / 1000,
+    errors: failed > 0 ? { failed } : {},
+  };
+}
+
+async function wrkOverHttp(test: LoadTest): Promise<Sample> {
+  const { cluster, leader, operation, valueFile, seconds, warmUp } = test;
+  const url = `http://${leader.address}/v1/kv/${KEY}`;
+  await fetchText(url, { method: 'PUT', body: readFileSync(valueFile) });
+  const script = path.join(cluster.directory, 'put.lua');
+  writeFileSync(
+    script,
+    `wrk.method = "PUT"\nlocal f = io.open("${valueFile}", "rb")\nwrk.body = f:read("*a")\nf:close()\n`,
+  );
+  const put = operation === 'put' ? ['-s', script] : [];
+  const runFor = (duration: number): Promise<string> =>
+    runProgram(test, 'wrk', ['-t', 1, '-c', CONNECTIONS, '-d', `${duration}s`, '--latency', ...put, url]);
+  if (warmUp > 0) await runFor(warmUp);
+  const output = await runFor(seconds);
+  const failed = Number(/Non-2xx or 3xx responses: (\d+)/.exec(output)?.[1] ?? 0);
+  const [, p99, unit = ''] = /99%\s+([\d.]+)(us|ms|s)\b/.exec(output) ?? [];
+  return {
+    value: Number(/Requests\/sec:\s+([\d.]+)/.exec(output)?.[1]),
+    p99Ms: Number(p99) * (MS_PER_UNIT[unit] ?? Number.NaN),
+    errors: failed > 0 ? { failed } : {},
+  };
+}
+
+/** redis-benchmark takes a number of requests instead of a duration, so a short first run estimates that number. */
+async function redisBenchmark(test: LoadTest): Promise<Sample> {
+  const command = test.operation === 'put' ? 'set' : 'get';
+  const args = ['-p', test.leader.ports.client, '-c', CONNECTIONS, '-d', VALUE_BYTES, '-t', command, '--csv'];
+  const runRequests = async (count: number): Promise<Sample> => {
+    const output = await runProgram(test, 'redis-benchmark', [...args, '-n', count]);
+    // The columns are test, rps, and the latencies avg, min, p50, p95, p99 and max.
+    const columns = (output.trim().split('\n').at(-1) ?? '').replaceAll('"', '').split(',');
+    return { value: Number(columns[1]), p99Ms: Number(columns[6]) };
+  };
+  const estimate = await runRequests(20_000);
+  return runRequests(Math.ceil(estimate.value * test.seconds));
+}
+
+function runProgram(test: LoadTest, program: string, args: readonly (string | number)[]): Promise<string> {
+  return test.cluster.sandbox.run(program, args, (test.seconds + test.warmUp + 60) * 1000);
+}
