@@ -28,9 +28,9 @@ export {
   type KvRecord,
   leaseOf,
   modRevisionOf,
-  readLease,
 } from './kv/kv-record.js';
 export { KeySpace } from './kv/key-space.js';
+export { readLease } from './lease/lease-name.js';
 export { LeaseTable } from './lease/lease-table.js';
 export { completed } from './persistence/out-of-line-values.js';
 export {

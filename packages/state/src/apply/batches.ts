@@ -135,6 +135,7 @@ const MAY_HOLD_RANGES: ReadonlySet<Command['type']> = new Set([
 
 export const DONE: CommandResult = { type: 'done' };
 
+/** Results are replicated: old and new replicas must produce the same `message`, byte for byte. Never reword one. */
 export function errorResult(code: KvdError['code'], message: string): Failure {
   return { type: 'error', code, message };
 }

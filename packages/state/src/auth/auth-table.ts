@@ -1,107 +1,67 @@
 /**
  * The authentication and authorization table: tokens, their permissions, and whether authentication is enabled. The
  * table is part of the replicated state and depends only on the log. It is held in memory, and flushes write what
- * changed. The rules are in RIGHTS.md.
+ * changed. The rules are in RIGHTS.md. The error texts are replicated, so they must never change.
  */
 import {
   type Principal,
   principalOf,
   type AuthReport,
-  bin,
-  bool,
-  certificateIdOf,
   type ClusterMs,
   type CommandResult,
-  datedCertificateIdOf,
   encodeAs,
   ETCD_LEVEL,
-  hasSecret,
   IDENTITY_LEVEL,
   isBuiltIn,
   LOGIN_KEY_BYTES,
   LOGIN_KEYS_MAX,
-  extendedRights,
   type ExtendedRights,
   nameOfOwner,
   NO_EXTENDED_RIGHTS,
   NO_QUOTA,
   NO_TOKEN,
-  optional,
   OWN_TOKEN,
-  password,
   type Password,
-  type Quota,
-  quotaCodec,
   type QuotaUpdate,
-  type RangeGrant,
-  record,
   type RightsChange,
   type RightsCommand,
   ROLES_LEVEL,
   ROOT_ROLE,
   sentIdOf,
   splitSentId,
-  type Token,
   TOKEN_ROLES_MAX,
-  tokenFields,
   type TokenId,
   type TokenRights,
   TOKENS_MAX,
-  uint,
   updatedQuota,
 } from '@kvd/protocol';
-import { decodeRecord, extendedRecord, recordHash, unseal } from '@kvd/storage';
+import { decodeRecord, recordHash, unseal } from '@kvd/storage';
 import { KIND_RIGHTS } from '../persistence/state-records.js';
 import { QuotaAccounts } from './quota-accounts.js';
 import { DONE, errorResult } from '../apply/batches.js';
 import { ROLE, RoleTable } from './roles.js';
 import { logicalKey, sortMap, Table } from '../apply/table.js';
-
-/** A token as stored in the state. The fields added at IDENTITY_LEVEL are 0 in older tokens. */
-interface StoredToken extends Token {
-  /** A number assigned to each new token. It is preserved when the token's secret or permissions change. */
-  readonly identity: number;
-  /** The expiry time in cluster time. If 0, `rights.endsMs` applies, in wall-clock time. */
-  readonly endsAtMs: ClusterMs;
-  /**
-   * Certificates that became valid before this time do not authenticate as this token, because the name was revoked at
-   * that time.
-   */
-  readonly certificatesFromMs: number;
-  readonly more: ExtendedRights;
-  readonly password: Password | null;
-  readonly quota: Quota;
-}
+import { auditEventOf } from './audit-event.js';
+import {
+  ACCOUNT_PREFIX,
+  CHANGES,
+  CHANGES_KEY,
+  KEYS,
+  LEGACY_TOKEN_DEFAULTS,
+  LOGIN_KEYS,
+  REVOCATION,
+  type Revocation,
+  REVOKED_PREFIX,
+  ROLE_PREFIX,
+  SETTINGS,
+  SETTINGS_KEY,
+  type StoredToken,
+  TOKEN,
+} from './auth-records.js';
+import { checkLastAdmin, hasPermanentAdmin } from './last-admin.js';
+import { copyMoreRights, idsOf, TokenEntry, withRole } from './token-entry.js';
 
 type CommandOf<Type> = Extract<RightsCommand, { readonly type: Type }>;
-
-/**
- * A token with its effective permissions. These are computed lazily, because a change to a role may affect thousands of
- * tokens.
- */
-class TokenEntry {
-  private known: Principal | null = null;
-
-  constructor(
-    readonly token: StoredToken,
-    private readonly roles: RoleTable,
-  ) {}
-
-  get asker(): Principal {
-    if (this.known === null) {
-      const { roles, ranges } = this.token.more;
-      const rights = { ...this.token.rights, admin: isAdmin(this.token) };
-      const all = [...ranges, ...this.roles.rangesOf(roles)];
-      this.known = principalOf({ ...this.token, rights, roles, ranges: all });
-    }
-    return this.known;
-  }
-
-  /** Invalidates the cached principal after one of the token's roles has changed. */
-  forgetAsker(): void {
-    this.known = null;
-  }
-}
 
 /** The context of a command that changes permissions. */
 interface RightsCall {
@@ -114,59 +74,6 @@ interface RightsCall {
   readonly by: string;
 }
 
-const SETTINGS = record<{ enabled: boolean }>('settings of rights', { enabled: bool('enabled') });
-/** The settings are stored under the empty token name. The record exists only while authentication is enabled. */
-const SETTINGS_KEY = '';
-/** The key prefix for revoked names. Names cannot contain control characters. */
-const REVOKED_PREFIX = '\x01';
-const ROLE_PREFIX = '\x02';
-const LOGIN_KEYS = '\x03';
-const CHANGES_KEY = '\x04';
-const ACCOUNT_PREFIX = '\x05';
-const CHANGES = uint('changes of rights');
-/** The concatenated login keys, newest last. */
-const KEYS = record<{ keys: Uint8Array }>('login keys', {
-  keys: bin('login keys', LOGIN_KEYS_MAX * LOGIN_KEY_BYTES),
-});
-/**
- * When a name's token was revoked. A certificate from before that time does not authenticate as a later token of the
- * same name.
- */
-interface Revocation {
-  /** A number derived from the slot and the index in its batch, which orders the revocations. */
-  readonly position: number;
-  readonly wallMs: number;
-}
-
-const REVOCATION = record<Revocation>('revoked name', { position: uint('position'), wallMs: uint('time') });
-
-const TOKEN = extendedRecord<Token, Omit<StoredToken, keyof Token | 'quota'>, Pick<StoredToken, 'quota'>>(
-  'token',
-  tokenFields,
-  {
-    identity: uint('identity'),
-    endsAtMs: uint('end on the cluster clock'),
-    certificatesFromMs: uint('first certificate'),
-    more: extendedRights,
-    password: optional(password),
-  },
-  () => LEGACY_TOKEN_DEFAULTS,
-  ({ identity, endsAtMs, certificatesFromMs, more, password: kept }) =>
-    identity + endsAtMs + certificatesFromMs + more.ranges.length + more.roles.length === 0 && kept === null,
-  {
-    added: { quota: quotaCodec },
-    older: () => ({ quota: NO_QUOTA }),
-    isOlder: ({ quota }) => quota.maxKeys + quota.maxBytes + quota.rateBytes === 0,
-  },
-);
-const LEGACY_TOKEN_DEFAULTS = {
-  identity: 0,
-  endsAtMs: 0,
-  certificatesFromMs: 0,
-  more: NO_EXTENDED_RIGHTS,
-  password: null,
-  quota: NO_QUOTA,
-} as const;
 const NO_KEYS = new Uint8Array(0);
 const ON = encodeAs(SETTINGS, { enabled: true });
 
@@ -307,18 +214,10 @@ export class RightsTable extends Table {
       this.changes += 1;
       this.write(CHANGES_KEY, encodeAs(CHANGES, this.changes));
     }
-    if (result.type !== 'error')
-      this.pendingChanges.push({
-        what: command.type,
-        name: 'name' in command ? command.name : '',
-        role: 'role' in command ? command.role : '',
-        ...('given' in command && { given: command.given }),
-        ...('grant' in command && { rights: rangeText(command.grant) }),
-        ...(('rights' in command || 'limits' in command) && {
-          rights: rightsText(this.byName.get(command.name) as TokenEntry),
-        }),
-        by: call.by,
-      });
+    if (result.type !== 'error') {
+      const entry = 'name' in command ? this.byName.get(command.name) : undefined;
+      this.pendingChanges.push(auditEventOf(command, entry, call.by));
+    }
     return result;
   }
 
@@ -416,7 +315,7 @@ export class RightsTable extends Table {
         return this.enable({ ...made, identity, certificatesFromMs, more, password: kept });
       }
       case 'auth-resume':
-        if (this.bestAdminExcept('') === 'none')
+        if (!hasPermanentAdmin(this.tokensExcept('')))
           return errorResult('KVD_CONDITION_FALSE', 'there is no token of an admin that does not end');
         this.turn(true);
         return DONE;
@@ -545,26 +444,19 @@ export class RightsTable extends Table {
     return DONE;
   }
 
-  /**
-   * Prevents lockout: rejects demoting the last admin, or removing it if `after` is null. A certificate-only admin is
-   * no substitute for one with a secret or a password, because the certificate may not be in anyone's possession.
-   * Members on a lower cluster version do not make that distinction.
-   */
+  /** Rejects demoting the last admin, or removing it if `after` is null. */
   private lastAdminRefusal(
     { token }: TokenEntry,
     after: StoredToken | null,
     level: number,
   ): CommandResult | null {
     if (!this.on) return null;
-    const left = better(this.bestAdminExcept(token.name), after === null ? 'none' : adminKindOf(after));
-    const isReplaced = level < ROLES_LEVEL ? left !== 'none' : better(left, adminKindOf(token)) === left;
-    if (isReplaced || adminKindOf(token) === 'none') return null;
-    return errorResult(
-      'KVD_CONDITION_FALSE',
-      left === 'none'
-        ? `${token.name} is the last token of an admin that does not end; without it nobody could change rights`
-        : `${token.name} is the last admin with a secret or a password; kvctl token rotate gives another one a secret`,
-    );
+    const others = this.tokensExcept(token.name);
+    return checkLastAdmin(token, after === null ? others : [...others, after], level);
+  }
+
+  private tokensExcept(name: string): readonly StoredToken[] {
+    return [...this.byName.values()].map(({ token }) => token).filter((token) => token.name !== name);
   }
 
   private remember(name: string, revocation: Revocation): void {
@@ -636,73 +528,6 @@ export class RightsTable extends Table {
     // While authentication was disabled, any client could add a login key.
     if (on) this.setKeys(NO_KEYS);
   }
-
-  private bestAdminExcept(name: string): AdminKind {
-    const others = [...this.byName.values()].filter(({ token }) => token.name !== name);
-    return others.map(({ token }) => adminKindOf(token)).reduce(better, 'none');
-  }
-}
-
-/**
- * Returns the ids under which the token is indexed: those of its secret, of its logins, and of a certificate for its
- * name, with and without a date.
- */
-function idsOf({ name, id, password: kept }: StoredToken): readonly TokenId[] {
-  const logins = kept === null ? [] : [kept.login];
-  return [id, ...logins, certificateIdOf(name), sentIdOf(datedCertificateIdOf(name, 0), IDENTITY_LEVEL)];
-}
-
-/**
- * Copies the permissions so that the state can retain them. Those in a command are views into the buffer of a whole
- * batch.
- */
-function copyMoreRights({ ranges, roles }: ExtendedRights = NO_EXTENDED_RIGHTS): ExtendedRights {
-  return {
-    ranges: ranges.map(({ access, from, to }) => ({
-      access,
-      from: Uint8Array.from(from),
-      to: Uint8Array.from(to),
-    })),
-    roles: [...new Set(roles)].toSorted(),
-  };
-}
-
-const keyText = (key: Uint8Array): string => JSON.stringify(Buffer.from(key).toString());
-const rangeText = ({ access, from, to }: RangeGrant): string =>
-  `${access} ${keyText(from)} to ${keyText(to)}`;
-
-function rightsText({ token: { rights, more, quota } }: TokenEntry): string {
-  return [
-    ...(rights.admin ? ['admin'] : []),
-    ...rights.grants.map(({ access, prefix }) => `${access} ${keyText(prefix)}`),
-    ...more.ranges.map(rangeText),
-    ...more.roles.map((role) => `role ${role}`),
-    ...Object.entries({ rate: rights.rate, ...quota, ends: rights.endsMs }).flatMap(([limit, value]) =>
-      value > 0 ? [`${limit} ${value}`] : [],
-    ),
-  ].join(', ');
-}
-
-function withRole(token: StoredToken, role: string, given: boolean): StoredToken {
-  const others = token.more.roles.filter((each) => each !== role);
-  return { ...token, more: { ...token.more, roles: given ? [...others, role].toSorted() : others } };
-}
-
-function isAdmin({ rights, more }: StoredToken): boolean {
-  return rights.admin || more.roles.includes(ROOT_ROLE);
-}
-
-/** How a non-expiring admin can authenticate, from least to most dependable. */
-const ADMIN_KINDS = ['none', 'by certificate', 'by secret or password'] as const;
-type AdminKind = (typeof ADMIN_KINDS)[number];
-
-function adminKindOf(token: StoredToken): AdminKind {
-  if (!isAdmin(token) || token.rights.endsMs !== 0) return 'none';
-  return hasSecret(token) || token.password !== null ? 'by secret or password' : 'by certificate';
-}
-
-function better(a: AdminKind, b: AdminKind): AdminKind {
-  return ADMIN_KINDS.indexOf(a) >= ADMIN_KINDS.indexOf(b) ? a : b;
 }
 
 function unknown(name: string): CommandResult {

@@ -5,7 +5,7 @@
 import { hasCapacityFor, IDENTITY_LEVEL } from '@kvd/protocol';
 
 export interface QuotaOwner {
-  /** The owner of whatever the command creates (`Asker.owner`). Empty if there is no token. */
+  /** The owner of whatever the command creates (`Principal.owner`). Empty if there is no token. */
   readonly owner: string;
   /** True for a replica acting on its own behalf, which always counts as holding nothing. */
   readonly isReplica: boolean;

@@ -1,5 +1,5 @@
 /**
- * Roles: named sets of key range permissions (role-based access control). They are part of the permissions table
+ * Roles: named sets of key range permissions (role-based access control). They are part of the auth table
  * (rights.ts), which writes and hashes the records and grants a role's permissions to the tokens that have the role.
  */
 import {

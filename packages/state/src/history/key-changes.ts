@@ -1,10 +1,10 @@
 /**
- * Tells which keys the compact revision itself put and deleted. etcd's clients may start a watch there, whereas kvd's
+ * Reports which keys the compact revision itself put and deleted. etcd's clients may start a watch there, whereas kvd's
  * history starts after it.
  *
- * The answer comes from the revision's record while that is still stored, and afterwards from a copy that the compactor
+ * The result comes from the revision's record while that is still stored, and afterwards from a copy that the compactor
  * leaves in memory. Neither is part of the replicated state, so a replica may not know: after a restart or a snapshot,
- * or if the revision is very large. It then says so, and never returns a part of the revision.
+ * or if the revision is very large. It then returns null, never a part of the revision.
  */
 import { overlapsSystemKeys, type Revision, type ScanRequest } from '@kvd/protocol';
 import { keyBytes, type Steps } from '@kvd/storage';

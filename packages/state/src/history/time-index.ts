@@ -46,7 +46,7 @@ interface ClockSpan {
 
 /** The indexes of the spans whose clocks were correct. */
 type CorrectSpans = readonly number[];
-type SpanRelation = 'same clock' | 'stood still' | 'contradiction';
+type SpanRelation = 'same clock' | 'outage' | 'contradiction';
 
 export class TimeIndex {
   readonly #spans: ClockSpan[] = [];
@@ -117,7 +117,7 @@ export class TimeIndex {
       if (rival.faults === faults) explanations.push(rival.right);
     }
     const last = this.#lastBy(correct, false, atMs);
-    if (this.#mayStandStill(last, atMs)) {
+    if (this.#mayBeInOutage(last, atMs)) {
       // Alternatively, the earlier clock was behind, or the later one was ahead.
       const isBefore = (i: number): boolean => (this.#spans[i]?.first ?? 0) <= last;
       explanations.push(correct.filter(isBefore));
@@ -146,8 +146,8 @@ export class TimeIndex {
       for (let before = 0; before < i; before += 1) {
         const relation = this.#relation(spans[before] as ClockSpan, span);
         if (relation === 'contradiction') continue;
-        const stoodStill = Number(relation === 'stood still');
-        const faults = (explanations[before]?.faults ?? 0) + wrong(before + 1, i - 1) + stoodStill;
+        const outages = Number(relation === 'outage');
+        const faults = (explanations[before]?.faults ?? 0) + wrong(before + 1, i - 1) + outages;
         if (faults < best.faults) best = { faults, before };
       }
       // Among equally good explanations, prefer the one in which the most changes have the correct time.
@@ -184,12 +184,12 @@ export class TimeIndex {
   }
 
   /** True if this time is so long after the change that, assuming correct clocks, the cluster must have been down. */
-  #mayStandStill(change: number, atMs: number): boolean {
+  #mayBeInOutage(change: number, atMs: number): boolean {
     const [stamp, next] = [this.stamps[change], this.stamps[change + 1]];
     if (stamp === undefined || next === undefined || stamp.clusterMs === 0) return false;
     const outageMs =
       atMs - (this.timesMs[change] ?? 0) - clusterTimeBetween(stamp, next) * (1 + OVERLOAD_DRIFT);
-    return outageMs > OUTAGE_MIN_MS && (this.#stoodBefore(next)?.leastMs ?? 0) < outageMs;
+    return outageMs > OUTAGE_MIN_MS && (this.#outageBefore(next)?.leastMs ?? 0) < outageMs;
   }
 
   #relation(earlier: ClockSpan, later: ClockSpan): SpanRelation {
@@ -204,15 +204,17 @@ export class TimeIndex {
     const moreMs = later.aheadMs - earlier.aheadMs;
     if (moreMs < -CLOCK_TOLERANCE_MS) return 'contradiction';
     if (moreMs <= CLOCK_TOLERANCE_MS + later.slowMs - earlier.slowMs) return 'same clock';
-    const { mostMs } = this.#stoodBefore(this.stamps[later.first]) ?? { mostMs: moreMs };
-    return mostMs < moreMs / 2 ? 'contradiction' : 'stood still';
+    const { mostMs } = this.#outageBefore(this.stamps[later.first]) ?? { mostMs: moreMs };
+    return mostMs < moreMs / 2 ? 'contradiction' : 'outage';
   }
 
   /**
    * Returns how long the cluster was down before this change, according to the other clock, or null if that clock gives
    * no information.
    */
-  #stoodBefore(change: ClockStamp | undefined): { readonly leastMs: number; readonly mostMs: number } | null {
+  #outageBefore(
+    change: ClockStamp | undefined,
+  ): { readonly leastMs: number; readonly mostMs: number } | null {
     const next = this.others.findIndex(({ clusterMs }) => clusterMs >= (change?.clusterMs ?? 0));
     if (next < 1) return null;
     const [before = 0, ...after] = this.others

@@ -69,7 +69,7 @@ export function ambiguousTimeMessage(
   const names = choices.map(
     ({ revision, madeMs }) => `revision ${revision}${madeMs === null ? '' : ` (made ${timeText(madeMs)})`}`,
   );
-  return `nobody knows what was there at ${timeText(atMs)}: a clock was wrong then, or the cluster stood still. Choose ${names.join(' or ')}`;
+  return `the time ${timeText(atMs)} is ambiguous: a clock was wrong then, or the cluster was down. Choose ${names.join(' or ')}`;
 }
 
 const DATE_MS_MAX = 8.64e15;

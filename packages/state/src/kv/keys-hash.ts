@@ -37,7 +37,7 @@ export function* hashKeys(
   const known = revision === model.revision ? model.space.hash : model.space.hashes.at(revision);
   const hash = known ?? new Hash64();
   for (let from: string | null = ''; known === undefined && revision > 0 && from !== null; ) {
-    if (!isWanted()) throw new KvdError('KVD_TIMEOUT', 'the hash was not ready in time');
+    if (!isWanted()) throw new KvdError('KVD_TIMEOUT', 'timed out while hashing the keys');
     const request: ScanRequest = { ...PLAIN_SCAN, from: keyBytes(from), keysOnly: true, countOnly: true };
     const { items, end }: ScanItems = yield* model.asOf(revision, ALL, findRecords(model, request, revision));
     for (const [key, record] of items)

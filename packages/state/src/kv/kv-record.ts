@@ -23,8 +23,9 @@
  * of LevelDB's tables detect such a bit (table-check.ts).
  */
 import { crc32 } from 'node:zlib';
-import { type Entry, type LeaseId, leaseNumber } from '@kvd/protocol';
-import { damaged, mixA, mixB, nameOf, readU53, writeU53 } from '@kvd/storage';
+import type { Entry, LeaseId } from '@kvd/protocol';
+import { damaged, mixA, mixB, nameOf } from '@kvd/storage';
+import { type LeaseName, longLeaseId, readLease, writeLease } from '../lease/lease-name.js';
 
 const INLINE = 1;
 const OUT_OF_LINE = 2;
@@ -231,35 +232,4 @@ function writeHash(record: Buffer, keyCrc: number, valueCrc: number): void {
   }
   record.writeUInt32BE(a >>> 0, HASH_A);
   record.writeUInt32BE(b >>> 0, HASH_B);
-}
-
-// The encoding of a lease in keys and records: eight bytes that hold its full id of up to 63 bits. All other code
-// identifies the lease by its number, which is derived from the id (leaseNumber).
-
-export interface LeaseName {
-  readonly id: LeaseId;
-  /** Only if the id is above 2^53 - 1. */
-  readonly leaseId?: bigint;
-}
-
-/** A high word at or above this value belongs to an id above 2^53 - 1. */
-const LONG_FROM = 2 ** HIGH_BITS;
-
-export function leaseName(id: bigint): LeaseName {
-  return id > Number.MAX_SAFE_INTEGER ? { id: leaseNumber(id), leaseId: id } : { id: Number(id) };
-}
-
-export function writeLease(into: Buffer, { id, leaseId }: LeaseName, offset: number): void {
-  if (leaseId === undefined) writeU53(into, id, offset);
-  else into.writeBigUInt64BE(leaseId, offset);
-}
-
-export function readLease(from: Buffer, offset: number): LeaseId {
-  const long = longLeaseId(from, offset);
-  return long === undefined ? readU53(from, offset) : leaseNumber(long);
-}
-
-/** The id if it is above 2^53 - 1. */
-export function longLeaseId(from: Buffer, offset: number): bigint | undefined {
-  return from.readUInt32BE(offset) < LONG_FROM ? undefined : from.readBigUInt64BE(offset);
 }

@@ -347,6 +347,7 @@ class Branch {
   }
 }
 
+/** The text is replicated, so it must never change. */
 export function noLease(lease: LeaseId): Failure {
   return errorResult('KVD_LEASE_NOT_FOUND', `lease ${lease} has expired, was revoked or never was`);
 }

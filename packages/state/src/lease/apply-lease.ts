@@ -4,7 +4,7 @@ import { errorResult } from '../apply/batches.js';
 import { type CommandContext, type CommandOf, systemNote } from '../apply/command-context.js';
 import type { RevisionCommitter } from '../apply/revision-committer.js';
 import type { StateModel } from '../apply/state-model.js';
-import { leaseName } from '../kv/kv-record.js';
+import { leaseName } from './lease-name.js';
 import { noLease } from '../kv/txn.js';
 
 export class LeaseCommands {

@@ -32,7 +32,7 @@ import {
   U53_BYTES,
   unseal,
 } from '@kvd/storage';
-import { type LeaseName, longLeaseId, readLease, writeLease } from '../kv/kv-record.js';
+import { type LeaseName, longLeaseId, readLease, writeLease } from './lease-name.js';
 import { KIND_LEASE, KIND_LEASED } from '../persistence/state-records.js';
 import { sortMap, Table } from '../apply/table.js';
 import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
@@ -40,7 +40,7 @@ import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
 export interface LeaseState extends LeaseName {
   readonly ttlMs: number;
   readonly expiresMs: ClusterMs;
-  /** The token that the lease was granted to (`Asker.owner`). Empty if there was no token. */
+  /** The token that the lease was granted to (`Principal.owner`). Empty if there was no token. */
   readonly owner: string;
   /** The attached keys, as key strings. */
   readonly keys: Set<string>;

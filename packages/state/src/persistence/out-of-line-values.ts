@@ -108,7 +108,7 @@ export class ValueBalance {
   check(): void {
     if (this.stubs !== this.values || !this.sum.equals(new Hash64()))
       throw damaged(
-        `${this.stubs} records have values stored apart, but there are ${this.values} such values`,
+        `${this.stubs} records have out-of-line values, but there are ${this.values} such values`,
       );
   }
 }

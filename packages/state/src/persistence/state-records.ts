@@ -9,7 +9,7 @@
  *     G + generation (4) + j + lease + key        a key's attachment to a lease
  *     G + generation (4) + k + key                a key's record (kv-record.ts)
  *     G + generation (4) + l + lease              a lease
- *     G + generation (4) + n + prefix             the last sequence number allocated under the prefix (journals.ts)
+ *     G + generation (4) + n + prefix             the last sequence number allocated under the prefix (journal-table.ts)
  *     G + generation (4) + r + name               a token; empty name: whether authentication is enabled (rights.ts)
  *     G + generation (4) + s + session            a session
  *     G + generation (4) + t + session + block    a session's stored results for RESULTS_PER_BLOCK sequence numbers

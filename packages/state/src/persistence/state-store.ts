@@ -161,7 +161,7 @@ export class StateStore implements OrderedStore {
       const isOfKeys = ranges.every(({ gte }) => isKeyRecord(gte));
       return new StateReader(this.records.range(...ranges), values, this.hasOldValues, isOfKeys);
     }
-    if (ofValues.some(({ reverse }) => reverse)) throw new Error('values are read forwards');
+    if (ofValues.some(({ reverse }) => reverse)) throw new Error('cannot read values in reverse');
     const ofRecords = ranges.filter((range) => this.hasOldValues || !isValueKey(range.gte));
     const records = this.records.range(...ofRecords, OUTDATED_VALUES);
     return new StateReader(records, this.values.range(...ofValues), this.hasOldValues);

@@ -160,7 +160,7 @@ export class IdempotencyTable extends Table {
 }
 
 /**
- * Returns the owner prefix of a token-scoped key, or an empty string if there is none. See `ownKey()` in ExactlyOnce.
+ * Returns the owner prefix of a token-scoped key, or an empty string if there is none. See `scopedKey()` in ExactlyOnce.
  */
 function ownerIn(text: string): string {
   const end = text.indexOf('\0');

@@ -44,7 +44,7 @@ export const ACTIVITY_GRAIN_MS = 10_000;
 export interface Session {
   readonly id: SessionId;
   /**
-   * The owner of the session (`Asker.owner`). Without a token, this is the author that the client claims, which may be
+   * The owner of the session (`Principal.owner`). Without a token, this is the author that the client claims, which may be
    * empty.
    */
   readonly principal: string;
@@ -248,7 +248,9 @@ export class SessionTable {
     const session = this.ownerOf(logical);
     const sequence = blockOf(logical);
     if (sequence < session.lowest || session.results.has(sequence))
-      throw damaged(`result ${sequence} of session ${session.id} exists twice, or should be forgotten`);
+      throw damaged(
+        `result ${sequence} of session ${session.id} exists twice, or should have been discarded`,
+      );
     const result = decodeBody(logical, body, decodeResult);
     this.addResult(session, sequence, result);
     this.addLarge(session, sequence, body.length, true);

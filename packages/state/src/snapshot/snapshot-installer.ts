@@ -71,7 +71,7 @@ export class StateInstaller implements SnapshotInstaller {
     try {
       if (this.failure !== null) throw this.failure;
       if (this.ended) throw damaged('the installation has ended');
-      if (head === null || !this.through) throw damaged('the snapshot is cut short');
+      if (head === null || !this.through) throw damaged('the snapshot is truncated');
       if (head.appliedThrough !== slot)
         throw damaged(`the snapshot is of slot ${head.appliedThrough}, not ${slot}`);
       records.check(head);
@@ -99,7 +99,7 @@ export class StateInstaller implements SnapshotInstaller {
   }
 
   private take(item: SnapshotItem, ops: StoreOp[]): void {
-    if (this.through) throw damaged('the snapshot goes on after its end');
+    if (this.through) throw damaged('the snapshot has data after its end marker');
     if ((this.head === null) !== (item.type === 'head'))
       throw damaged('the head of the snapshot is missing or repeated');
     switch (item.type) {

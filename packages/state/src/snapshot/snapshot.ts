@@ -70,7 +70,7 @@ export class StateSnapshot implements SnapshotReader {
   private position = 0;
   private readonly records = new StateRecords();
   private count = 0;
-  private stage: 'head' | 'records' | 'through' = 'head';
+  private stage: 'head' | 'records' | 'finished' = 'head';
 
   constructor(
     readonly store: OrderedStore,
@@ -93,12 +93,12 @@ export class StateSnapshot implements SnapshotReader {
   }
 
   close(): void {
-    this.stage = 'through';
+    this.stage = 'finished';
     this.reader.close();
   }
 
   private *chunk(bytesMax: number): Steps<Buffer | null> {
-    if (this.stage === 'through') return null;
+    if (this.stage === 'finished') return null;
     const parts = this.stage === 'head' ? [encodeHead(this.head)] : [];
     this.stage = 'records';
     let size = 0;
@@ -151,7 +151,7 @@ export function decodeChunk(chunk: Uint8Array): SnapshotItem[] {
   const items: SnapshotItem[] = [];
   let at = 0;
   const take = (length: number): Buffer => {
-    if (at + length > bytes.length) throw damaged('a snapshot chunk is cut short');
+    if (at + length > bytes.length) throw damaged('a snapshot chunk is truncated');
     at += length;
     return bytes.subarray(at - length, at);
   };

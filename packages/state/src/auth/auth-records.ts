@@ -1,0 +1,103 @@
+/**
+ * The on-disk records of the auth table. Each is stored under a name: a token under its own, and every other record under
+ * one that no token can have.
+ */
+import {
+  bin,
+  bool,
+  type ClusterMs,
+  LOGIN_KEY_BYTES,
+  LOGIN_KEYS_MAX,
+  extendedRights,
+  type ExtendedRights,
+  NO_EXTENDED_RIGHTS,
+  NO_QUOTA,
+  optional,
+  password,
+  type Password,
+  type Quota,
+  quotaCodec,
+  record,
+  type Token,
+  tokenFields,
+  uint,
+} from '@kvd/protocol';
+import { extendedRecord } from '@kvd/storage';
+
+/** A token as stored in the state. The fields added at IDENTITY_LEVEL are 0 in older tokens. */
+export interface StoredToken extends Token {
+  /** A number assigned to each new token. It is preserved when the token's secret or permissions change. */
+  readonly identity: number;
+  /** The expiry time in cluster time. If 0, `rights.endsMs` applies, in wall-clock time. */
+  readonly endsAtMs: ClusterMs;
+  /**
+   * Certificates that became valid before this time do not authenticate as this token, because the name was revoked at
+   * that time.
+   */
+  readonly certificatesFromMs: number;
+  /** Its roles, and its permissions on key ranges. */
+  readonly more: ExtendedRights;
+  readonly password: Password | null;
+  readonly quota: Quota;
+}
+
+export const SETTINGS = record<{ enabled: boolean }>('settings of rights', { enabled: bool('enabled') });
+/** The settings are stored under the empty token name. The record exists only while authentication is enabled. */
+export const SETTINGS_KEY = '';
+/** The key prefix for revoked names. Names cannot contain control characters. */
+export const REVOKED_PREFIX = '\x01';
+export const ROLE_PREFIX = '\x02';
+export const LOGIN_KEYS = '\x03';
+export const CHANGES_KEY = '\x04';
+export const ACCOUNT_PREFIX = '\x05';
+export const CHANGES = uint('changes of rights');
+/** The concatenated login keys, newest last. */
+export const KEYS = record<{ keys: Uint8Array }>('login keys', {
+  keys: bin('login keys', LOGIN_KEYS_MAX * LOGIN_KEY_BYTES),
+});
+/**
+ * When a name's token was revoked. A certificate from before that time does not authenticate as a later token of the
+ * same name.
+ */
+export interface Revocation {
+  /** A number derived from the slot and the index in its batch, which orders the revocations. */
+  readonly position: number;
+  readonly wallMs: number;
+}
+
+export const REVOCATION = record<Revocation>('revoked name', {
+  position: uint('position'),
+  wallMs: uint('time'),
+});
+
+export const TOKEN = extendedRecord<
+  Token,
+  Omit<StoredToken, keyof Token | 'quota'>,
+  Pick<StoredToken, 'quota'>
+>(
+  'token',
+  tokenFields,
+  {
+    identity: uint('identity'),
+    endsAtMs: uint('end on the cluster clock'),
+    certificatesFromMs: uint('first certificate'),
+    more: extendedRights,
+    password: optional(password),
+  },
+  () => LEGACY_TOKEN_DEFAULTS,
+  ({ identity, endsAtMs, certificatesFromMs, more, password: kept }) =>
+    identity + endsAtMs + certificatesFromMs + more.ranges.length + more.roles.length === 0 && kept === null,
+  {
+    added: { quota: quotaCodec },
+    older: () => ({ quota: NO_QUOTA }),
+    isOlder: ({ quota }) => quota.maxKeys + quota.maxBytes + quota.rateBytes === 0,
+  },
+);
+export const LEGACY_TOKEN_DEFAULTS = {
+  identity: 0,
+  endsAtMs: 0,
+  certificatesFromMs: 0,
+  more: NO_EXTENDED_RIGHTS,
+  password: null,
+  quota: NO_QUOTA,
+} as const;

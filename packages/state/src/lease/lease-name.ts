@@ -1,0 +1,34 @@
+/**
+ * The encoding of a lease in keys and records: eight bytes that hold its full id of up to 63 bits, which an etcd client
+ * may choose. All other code identifies the lease by its number, which is derived from the id (`leaseNumber()`).
+ */
+import { type LeaseId, leaseNumber } from '@kvd/protocol';
+import { readU53, writeU53 } from '@kvd/storage';
+
+export interface LeaseName {
+  readonly id: LeaseId;
+  /** Only if the id is above 2^53 - 1. */
+  readonly leaseId?: bigint;
+}
+
+/** A high word at or above this value belongs to an id above 2^53 - 1. */
+const LONG_FROM = 2 ** (53 - 32);
+
+export function leaseName(id: bigint): LeaseName {
+  return id > Number.MAX_SAFE_INTEGER ? { id: leaseNumber(id), leaseId: id } : { id: Number(id) };
+}
+
+export function writeLease(into: Buffer, { id, leaseId }: LeaseName, offset: number): void {
+  if (leaseId === undefined) writeU53(into, id, offset);
+  else into.writeBigUInt64BE(leaseId, offset);
+}
+
+export function readLease(from: Buffer, offset: number): LeaseId {
+  const long = longLeaseId(from, offset);
+  return long === undefined ? readU53(from, offset) : leaseNumber(long);
+}
+
+/** The id if it is above 2^53 - 1. */
+export function longLeaseId(from: Buffer, offset: number): bigint | undefined {
+  return from.readUInt32BE(offset) < LONG_FROM ? undefined : from.readBigUInt64BE(offset);
+}

@@ -1,0 +1,243 @@
+/**
+ * The read side of the state machine. Each query is passed to the feature that serves it. KvState (kv-state.ts) extends
+ * this class with everything that writes.
+ */
+import type { ConfigurationAt, Slot } from '@kvd/paxos';
+import {
+  type AuthReport,
+  type ClusterMs,
+  type Entry,
+  type GetRequest,
+  type HistoryPage,
+  type JobsPage,
+  type JobsRequest,
+  type JournalPage,
+  type JournalRequest,
+  type JournalsPage,
+  type JournalsRequest,
+  KvdError,
+  type LeaseId,
+  type LeasesPage,
+  type LeasesRequest,
+  type Refusal,
+  type RequiredPermission,
+  type Revision,
+  type RevisionAt,
+  type RevisionAtRequest,
+  type ScanPage,
+  type ScanRequest,
+  STRICT_QUEUES_LEVEL,
+  type TokenId,
+} from '@kvd/protocol';
+import type {
+  Done,
+  HistoryBackQuery,
+  HistoryMarks,
+  HistoryQuery,
+  LeaderBallot,
+  ClockReading,
+  Presence,
+  DueQueueWork,
+  ScheduleFilter,
+  Rights,
+  JournalSurplus,
+} from '@kvd/replica';
+import { keyText, type OrderedStore, run, type Steps, StoreError } from '@kvd/storage';
+import { journalsPage } from './journal/list-journals.js';
+import type { StateModel } from './apply/state-model.js';
+import { authReport } from './auth/auth-report.js';
+import type { RightsTable } from './auth/auth-table.js';
+import { type KeyChange, keyChangesAt, type KeyChangesQuery } from './history/key-changes.js';
+import { BackwardHistoryPage } from './history/history-backward.js';
+import { entryAt, pageForward } from './history/history-reader.js';
+import { journalPage } from './journal/journal-page.js';
+import { hashKeys, type KeysHash, type KeysHashQuery } from './kv/keys-hash.js';
+import { NO_REVISION, revisionAt } from './history/revision-at.js';
+import { scanState } from './kv/scan.js';
+import { jobsPage } from './queue/jobs-page.js';
+import { asText } from './queue/queue-keys.js';
+import { keyStringRangeOf } from './kv/key-range.js';
+import { entryOf } from './kv/kv-record.js';
+import type { KvStateOptions } from './kv-state-options.js';
+import type { Retention } from './persistence/state-records.js';
+
+const REPLACED = 'the state was replaced during the read, which must begin again';
+
+export abstract class StateQueries {
+  /** Incremented when the whole state is replaced. This invalidates any read or install that began earlier. */
+  protected epoch = 0;
+
+  constructor(
+    readonly store: OrderedStore,
+    public model: StateModel,
+    protected readonly options: KvStateOptions,
+  ) {}
+
+  get compactRevision(): Revision {
+    return this.model.compactRevision;
+  }
+
+  compactRevisionOf(range: Pick<ScanRequest, 'from' | 'to'>): Revision {
+    return this.model.compactRevisionOf(keyStringRangeOf(range));
+  }
+
+  get marks(): HistoryMarks {
+    const { others, programs } = this.model.space.meters;
+    return { others: others.marks, programs: programs.marks };
+  }
+
+  get retention(): Retention {
+    return this.model.retention;
+  }
+
+  get appliedThrough(): Slot {
+    return this.model.appliedThrough;
+  }
+
+  get revision(): Revision {
+    return this.model.revision;
+  }
+
+  get clusterMs(): ClusterMs {
+    return this.model.clusterMs;
+  }
+
+  get leader(): LeaderBallot {
+    return this.model.leader;
+  }
+
+  get stateHash(): string {
+    return this.model.runningHash.toString();
+  }
+
+  /** The current number of keys. */
+  get keys(): number {
+    return this.model.space.keys;
+  }
+
+  /** Hash of the contents at appliedThrough, independent of their order, 16 hex digits. */
+  get contentHash(): string {
+    return this.model.contentHash().toString();
+  }
+
+  get configurations(): readonly ConfigurationAt[] {
+    return this.model.configurations;
+  }
+
+  get(key: Uint8Array): Entry | null {
+    const record = this.model.space.lookup(keyText(key));
+    return record === null ? null : entryOf(key, record);
+  }
+
+  getAt({ key, revision }: GetRequest, done: Done<Entry | null>): void {
+    this.read(entryAt(this.model, key, revision), done);
+  }
+
+  scan(request: ScanRequest, done: Done<ScanPage>): void {
+    this.read(scanState(this.model, request, this.options.countedKeys), done);
+  }
+
+  /** Hashes all keys with their values. */
+  hashKeys(query: KeysHashQuery, done: Done<KeysHash>): void {
+    run(this.store, hashKeys(this.model, query), this.failIfReplaced(done, true));
+  }
+
+  /** Also works for the compact revision itself, if possible. The result is null if the changes are unavailable. */
+  keyChangesAt(query: KeyChangesQuery, done: Done<readonly KeyChange[] | null>): void {
+    this.read(keyChangesAt(this.model, query), done);
+  }
+
+  history(query: HistoryQuery, done: Done<HistoryPage>): void {
+    this.read(pageForward(this.model, query, this.options.nearEvents), done);
+  }
+
+  historyBack(query: HistoryBackQuery, done: Done<HistoryPage>): void {
+    this.read(new BackwardHistoryPage(this.model, query).read(this.options.nearEvents), done);
+  }
+
+  revisionAt(request: RevisionAtRequest, now: ClockReading, done: Done<RevisionAt>): void {
+    const end = this.failIfReplaced(done, true);
+    revisionAt(this.model, request, now).then(
+      (found) => end(null, found),
+      (error: Error) => end(error, NO_REVISION),
+    );
+  }
+
+  leases({ lease, after }: LeasesRequest): LeasesPage {
+    return this.model.leases.page(lease, after, this.model.clusterMs, this.model.revision);
+  }
+
+  journal(request: JournalRequest, done: Done<JournalPage>): void {
+    this.read(journalPage(this.model, request), done);
+  }
+
+  journals(request: JournalsRequest): JournalsPage {
+    return journalsPage(this.model.journals, request, this.revision);
+  }
+
+  jobs(request: JobsRequest): JobsPage | null {
+    return jobsPage(this.model, request);
+  }
+
+  /** Returns and resets the long polls to wake, as keys built by `waitsFor()`. */
+  takeJobNews(isWanted: boolean): Iterable<string> | null {
+    return this.model.queues.takeWakeups(isWanted);
+  }
+
+  presenceOf(queue: string, worker: string): Presence {
+    const { queues } = this.model;
+    const found = queues.get(asText(queue))?.workers.get(asText(worker));
+    const hasMeaning = this.model.levelAt(this.model.appliedThrough + 1) >= STRICT_QUEUES_LEVEL;
+    if (!hasMeaning || found === undefined || !found.isRegistered || found.concurrency === 0) return 'absent';
+    return found.isOffline ? 'offline' : 'online';
+  }
+
+  queuesToTend(moment: ClockReading, isWanted: ScheduleFilter = () => true): DueQueueWork {
+    return this.model.queues.timers.nextRound(moment, this.model.space, isWanted);
+  }
+
+  surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<JournalSurplus> {
+    return this.model.journals.surplus(nowMs, prefixes);
+  }
+
+  get rights(): Rights {
+    return this.model.rights;
+  }
+
+  /** The passwords, and the keys that verify logins. */
+  get logins(): Pick<RightsTable, 'loginKeys' | 'passwordOf'> {
+    return this.model.rights;
+  }
+
+  refusalOf(needs: () => readonly RequiredPermission[], token: TokenId, wallMs: number): Refusal | null {
+    return this.model.judge.refusalOf(needs, token, wallMs);
+  }
+
+  auth(token: TokenId, wallMs: number, list: boolean): AuthReport {
+    return authReport(this.model, token, wallMs, list);
+  }
+
+  get hasLeases(): boolean {
+    return this.model.leases.size > 0;
+  }
+
+  dueLeases(nowMs: ClusterMs, max: number): readonly LeaseId[] {
+    return this.model.leases.due(nowMs, max);
+  }
+
+  private read<T>(steps: Steps<T>, done: Done<T>): void {
+    run(this.store, steps, this.failIfReplaced(done));
+  }
+
+  /**
+   * If the state was replaced during a read, missing records were removed and do not indicate corruption. A read that
+   * opens readers as it goes (`opensReaders`) may have seen part of each state, so it always fails.
+   */
+  private failIfReplaced<T>(done: Done<T>, opensReaders = false): Done<T> {
+    const { epoch } = this;
+    return (error, result) => {
+      const isReplaced = epoch !== this.epoch && (opensReaders || error instanceof StoreError);
+      done(isReplaced ? new KvdError('KVD_UNAVAILABLE', REPLACED) : error, result);
+    };
+  }
+}
