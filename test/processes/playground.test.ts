@@ -67,7 +67,7 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
       .getByText(/ends differently.* kvd 0\.1\.0/)
       .waitFor();
     await other.goto(`${address}#replicas=4`);
-    await other.getByRole('alert').getByText('the number of replicas must be one of 3, 5, 7').waitFor();
+    await other.getByRole('alert').getByText('expected 3 or 5 or 7 replicas').waitFor();
     await other.close();
   });
 

@@ -22,7 +22,8 @@ const MOVES_MAX = 2_000;
 export function parseRun(link: URLSearchParams): Run {
   const replicas = Number(link.get('replicas') ?? 3);
   const moves = link.get('moves')?.split(' ').filter(Boolean) ?? [];
-  if (!SIZES.includes(replicas)) throw new Error(`the number of replicas must be one of ${SIZES.join(', ')}`);
+  if (!SIZES.includes(replicas))
+    throw new Error(`invalid cluster size: expected ${SIZES.join(' or ')} replicas`);
   if (moves.length > MOVES_MAX) throw new Error(`it has more than ${MOVES_MAX} moves`);
   return { replicas, broken: link.get('broken') ?? '', moves };
 }
