@@ -70,7 +70,7 @@ test('a count matches the number of keys in a scan, despite concurrent changes',
     await run(state, Array.from({ length: 1 + int(6) }, command));
     if (random() < 0.2) await flush(state);
     const [from, to] = random() < 0.2 ? ['', ''] : [key(), random() < 0.3 ? '' : key()];
-    const at = random() < 0.5 ? 0 : Math.max(1, state.revision - int(60));
+    const at = random() < 0.5 || state.revision === 0 ? 0 : Math.max(1, state.revision - int(60));
     const scanned = await total(state, false, from, to, at);
     const counted = await total(state, true, from, to, at);
     pagesMax = Math.max(pagesMax, counted.pages);
